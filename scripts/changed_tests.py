@@ -29,6 +29,11 @@ _OTHER_TESTS = {
 }
 """The tests that are not in the mirror of their subject's folder."""
 
+_MATRIX = TESTS / "harness" / "matrix"
+_PRODUCT = ("checkers", "docker", "harness", "raft_impl", "requirements.lock", "src")
+_AFTER_THE_VERDICT = ("harness/replay", "harness/report", "harness/shrink")
+"""The parts of the product that only work on finished runs. Any other part, even a new one, selects the matrix."""
+
 
 def list_changed_files(base: str) -> list[Path]:
     changed = _run_git("diff", "--name-only", "--no-renames", "-z", "--merge-base", base, "--")
@@ -54,9 +59,26 @@ def find_tests(changed: Path) -> set[Path]:
     patterns = [pattern for path, group in _OTHER_TESTS.items() if changed.is_relative_to(path) for pattern in group]
     others = {test for pattern in patterns for test in TESTS.glob(pattern)}
     is_mirrored = (TESTS / changed.parts[0]).is_dir()
-    if others and not is_mirrored:
-        return others
-    return others | _find_nearest(TESTS / changed)
+    tests = set(others)
+    if is_mirrored or not others:
+        tests |= _find_nearest(TESTS / changed) | _find_enclosing(changed)
+    if _can_affect_verdict(changed):
+        tests |= set(_MATRIX.glob("test_*.py"))
+    return tests
+
+
+def _can_affect_verdict(changed: Path) -> bool:
+    is_product = any(changed.is_relative_to(path) for path in _PRODUCT)
+    return is_product and not any(changed.is_relative_to(path) for path in _AFTER_THE_VERDICT)
+
+
+def _find_enclosing(source: Path) -> set[Path]:
+    """Return the tests of each package around the source file, since a package's tests also run its sub-packages.
+
+    A top-level folder such as `harness` does not count, or every change would select its tests.
+    """
+    packages = [folder for folder in source.parents if len(folder.parts) > 1]
+    return {test for package in packages for test in (TESTS / package).glob("test_*.py")}
 
 
 def _find_nearest(path: Path) -> set[Path]:

@@ -252,6 +252,10 @@ def test_a_forked_command_that_hangs_prints_its_stack_and_the_next_one_runs(tmp_
     assert run_forked("nonsense").returncode == 254
 
 
+def find_tests(changed):
+    return runpy.run_path(CHANGED_TESTS)["find_tests"](Path(changed))
+
+
 @pytest.mark.parametrize(
     ("changed", "test"),
     [
@@ -267,9 +271,34 @@ def test_a_forked_command_that_hangs_prints_its_stack_and_the_next_one_runs(tmp_
 )
 def test_a_change_selects_the_tests_of_its_folder(monkeypatch, changed, test):
     monkeypatch.chdir(ROOT)
-    selected = runpy.run_path(CHANGED_TESTS)["find_tests"](Path(changed))
+    selected = find_tests(changed)
     assert Path("tests", test) in selected
     assert Path("tests/raft_impl/test_paper.py") not in selected
+
+
+def test_a_change_in_a_sub_package_selects_its_tests_and_the_tests_of_its_parent(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    tests = {folder: Path("tests/harness", folder, "test_it.py") for folder in ("", "run", "run/inner", "run/other")}
+    for test in tests.values():
+        test.parent.mkdir(parents=True)
+        test.touch()
+    assert find_tests("harness/run/inner/stage.py") == {tests["run"], tests["run/inner"]}
+    assert find_tests("harness/run/untested/stage.py") == {tests["run"]}
+
+
+DECIDING = [
+    *(f"harness/{package}/any.py" for package in ("run", "run/recovery", "checks", "cluster", "nemesis", "workloads")),
+    *(f"harness/{package}/any.py" for package in ("agent", "campaign/gate", "compose/model", "new_package")),
+    *("harness/store.py", "checkers/result.py", "raft_impl/log.py", "src/splitbrain/systems.py", "requirements.lock"),
+]
+NOT_DECIDING = ["harness/report/text.py", "harness/shrink/attempt.py", "docs/faults.md", "benchmarks/mutants.py"]
+
+
+@pytest.mark.parametrize("changed", DECIDING + NOT_DECIDING)
+def test_the_matrix_is_selected_by_what_can_affect_a_verdict(monkeypatch, changed):
+    monkeypatch.chdir(ROOT)
+    is_selected = Path("tests/harness/matrix/test_law.py") in find_tests(changed)
+    assert is_selected == (changed in DECIDING)
 
 
 def test_an_unknown_base_is_refused():
