@@ -130,6 +130,21 @@ def test_a_week_covers_a_sweep_and_each_night_draws_new_examples(run_suite):
     assert len(set(map(list_examples, outputs))) == 7
 
 
+EVERY_NIGHT = [
+    "tests/harness/vm/test_runs.py::test_seeds_differ_and_a_replay_with_other_input_says_so",
+    "tests/conformance/test_killed_harness.py::test_heal_cleans_up_after_a_killed_harness[after-apply-local]",
+    "tests/conformance/test_killed_harness.py::test_heal_cleans_up_after_a_killed_harness[after-apply-docker]",
+]
+
+
+@pytest.mark.integration
+def test_a_whole_vm_run_and_a_killed_harness_run_every_night():
+    files = {case.partition("::")[0] for case in EVERY_NIGHT}
+    command = [sys.executable, "-m", "pytest", "--collect-only", "--tier=nightly", "-m", "not rotated", *files]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=300)
+    assert set(EVERY_NIGHT) <= set(done.stdout.splitlines()), done.stdout + done.stderr
+
+
 @pytest.fixture
 def run_rotated(run_suite, tmp_path):
     """Return a function that runs `ROTATED` with a fate for some cases, and returns the output."""

@@ -15,7 +15,6 @@ import pytest
 from splitbrain.harness.environments.local import namespaces
 from support import stoppable_harness
 from support.leftovers import on_engine, processes_naming, things_labelled
-from support.sweeps import sweep
 from support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -38,6 +37,7 @@ FAULT_AT = {
 }
 """A fault for each step, because each leaves different things; first the one that leaves most."""
 assert set(FAULT_AT) == set(stoppable_harness.STEPS)
+NIGHTLY_STEP, *ROTATED_STEPS = FAULT_AT
 
 
 def rules() -> list[str]:
@@ -101,10 +101,11 @@ def killed_at(step: str, environment: str, directory: Path) -> int:
 
 
 @pytest.mark.slow
-@pytest.mark.rotated
 @pytest.mark.leftovers
 @pytest.mark.parametrize("environment", ENVIRONMENTS)
-@pytest.mark.parametrize("step", sweep(FAULT_AT, few=1))
+@pytest.mark.parametrize(
+    "step", [NIGHTLY_STEP, *(pytest.param(step, marks=pytest.mark.rotated) for step in ROTATED_STEPS)]
+)
 def test_heal_cleans_up_after_a_killed_harness(environment: str, step: str, tmp_path: Path) -> None:
     rules_before, mounts_before = rules_of_others(), mounts()
     pid = killed_at(step, environment, tmp_path)

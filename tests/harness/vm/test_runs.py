@@ -76,8 +76,8 @@ def test_a_native_failure_becomes_one_that_replays_from_a_new_image_and_can_be_i
     shutil.rmtree("cache")
 
 
-@pytest.mark.rotated
 def test_seeds_differ_and_a_replay_with_other_input_says_so(monkeypatch):
+    """This test is long but not rotated, so that every night has a whole run in the virtual machine."""
     call(0, "campaign", "--env", "vm", *CALM, "--seeds", "1..2", "--jobs", 1)
     digests = {json.loads(path.read_text())["digest"] for path in Path("store").rglob("results.json")}
     assert len(digests) == 2
