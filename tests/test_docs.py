@@ -8,10 +8,11 @@ import json
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from itertools import pairwise
@@ -36,6 +37,7 @@ from splitbrain.raft_impl.storage import records
 from support import ROOT
 from support.ports import reserve_port
 from support.preloaded import run_forked
+from support.real_runs import assert_correct_under_faults
 from support.sweeps import sweep
 
 DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
@@ -147,11 +149,43 @@ def total_s(document: Path) -> float:
     return sum(simulated_s(line) for line in quick_lines(document))
 
 
+FAILING = {
+    "README.md": ["splitbrain run --system nats "],
+    "campaigns.md": [
+        "splitbrain campaign --name bug ",
+        "splitbrain gate bug --write-baseline ",
+        "splitbrain compare night bug",
+    ],
+    "causes.md": ["splitbrain run --env sim --mutant Q1 "],
+    "reports.md": ["splitbrain run --env sim --mutant Q1 "],
+    "reproduce.md": ["splitbrain run --env sim --mutant C4 "],
+}
+"""The beginnings of the commands that show a failure, and so must exit with 1. Any other command must exit with 0."""
+
+
+def expect_exit_code(document: Path, command: str) -> int:
+    beginnings = tuple(FAILING.get(document.name, ()))
+    return 1 if command.startswith(beginnings) else 0
+
+
+def test_each_expected_failure_is_a_command_of_its_document():
+    for name, beginnings in FAILING.items():
+        commands = [line.text for line in LINES if line.document.name == name]
+        for beginning in beginnings:
+            assert any(command.startswith(beginning) for command in commands), f"{name}: {beginning}"
+
+
+def pin_seed(words: Sequence[str]) -> list[str]:
+    """Return the command with a seed if it is a run without any. With a few seeds, a short run is inconclusive."""
+    is_unseeded = words[1] == "run" and not {"--seed", "--help"} & set(words)
+    return [*words, "--seed", "1"] if is_unseeded else list(words)
+
+
 @pytest.mark.slow
 @pytest.mark.rotated
 @pytest.mark.parametrize("document", GUIDES, ids=lambda document: document.name)
 def test_a_guide_can_be_followed(document, tmp_path):
-    """Run its blocks in order and in one directory, then its inline commands. A verdict is not a failed command."""
+    """Run its blocks in order and in one directory, then its inline commands."""
     text = document.read_text()
     for name, plan in re.findall(r"`(\w+\.toml)`:\n\n```toml\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
         (tmp_path / name).write_text(plan)
@@ -159,10 +193,14 @@ def test_a_guide_can_be_followed(document, tmp_path):
     inline = [command for command in _INLINE.findall(text) if " --" in command and not _PLACEHOLDER.search(command)]
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     for block in [*blocks, *inline]:
-        lines = [line if line.endswith("&") else f"{line} || [ $? -le 2 ]" for line in block.strip().splitlines()]
-        script = "\n".join(["set -e", *lines])
-        code = in_a_session_of_its_own(script.replace("8786", str(reserve_port())), tmp_path, {"PATH": path})
-        assert code == 0, f"{block}\n{(tmp_path / 'output.txt').read_text()}"
+        lines = block.strip().splitlines()
+        # The codes have a file of their own, since commands in the background write to the output at any time.
+        script = "\n".join(f"{line}\necho $? >&3" for line in lines)
+        script = f"exec 3>exit-codes.txt\n{script}".replace("8786", str(reserve_port()))
+        in_a_session_of_its_own(script, tmp_path, {"PATH": path})
+        codes = [int(code) for code in (tmp_path / "exit-codes.txt").read_text().split()]
+        expected = [expect_exit_code(document, line) for line in lines]
+        assert codes == expected, f"{block}\n{(tmp_path / 'output.txt').read_text()}"
 
 
 def in_a_session_of_its_own(script: str, directory: Path, variables: dict[str, str]) -> int:
@@ -204,10 +242,10 @@ def test_the_simulator_guide_finds_shrinks_and_fixes_its_bug(tmp_path):
 @pytest.mark.integration
 @pytest.mark.parametrize("document", sweep(sorted(FOLLOWED, key=total_s), few=1), ids=lambda document: document.name)
 def test_what_is_quick_can_be_done_as_it_is_written(document, tmp_path):
-    """In the order of the document and in one directory, as a reader would; a verdict is no failure of the command."""
+    """In the order of the document and in one directory, as a reader would."""
     for line in quick_lines(document):
-        done = run_forked(*line.words[1:], cwd=tmp_path, timeout=120)
-        assert done.returncode in (0, 1, 2), f"{line}\n{done.stderr}"
+        done = run_forked(*pin_seed(line.words)[1:], cwd=tmp_path, timeout=120)
+        assert done.returncode == expect_exit_code(document, line.text), f"{line}\n{done.stdout}{done.stderr}"
         assert done.stdout
 
 
@@ -225,6 +263,14 @@ def test_the_seed_of_a_known_bug_still_shows_it(line, tmp_path):
 
 _TESTED_FROM_A_WHEEL = re.compile(r"splitbrain (campaign|gate|replay|shrink) ")
 """The commands of the README that test_installed.py runs."""
+
+_UNTIL_CAUGHT = "--fail-fast --time-limit 120"
+"""The bug of NATS is a race, which a busy machine may need longer to show than the README allows."""
+
+
+def has_nats_with_its_bug(path: str) -> bool:
+    program = shutil.which("nats-server", path=path)
+    return program is not None and b"v2.9.10" in subprocess.check_output([program, "-v"], timeout=60)
 
 
 @pytest.mark.slow
@@ -245,15 +291,24 @@ def test_the_readme_can_be_followed_as_it_is_written(tmp_path):
     todo = [line for line in after if _TESTED_FROM_A_WHEEL.match(line) is None]
     assert len(todo) >= 4
     for line in todo:
+        command = " ".join(pin_seed(line.split()))
+        if "--system nats" in line:
+            if not has_nats_with_its_bug(variables["PATH"]):
+                continue
+            command += f" {_UNTIL_CAUGHT}"
         done = subprocess.run(
-            ["sh", "-c", f"{entering} && {line}"],
+            ["sh", "-c", f"{entering} && {command}"],
             cwd=tmp_path,
             env=variables,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=300,
         )
-        assert done.returncode in (0, 1, 2), f"{line}: {done.returncode}\n{done.stdout}{done.stderr}"
+        if "--env local" in line and "--nemesis explore" in line and done.returncode == 2:
+            # On real nodes, one fault may hit during the outage of another. No other doubt is accepted.
+            assert_correct_under_faults((tmp_path / "store/latest/results.json").read_text())
+        else:
+            assert done.returncode == expect_exit_code(README, line), f"{line}\n{done.stdout}{done.stderr}"
         assert done.stdout, line
 
 
