@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from splitbrain.harness.definition.revisions import LATEST
 from support import ROOT
 
 BENCHMARKS = ROOT / "benchmarks"
@@ -43,3 +44,13 @@ def test_a_benchmark_runs(command, tmp_path):
     )
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout)
+
+
+@pytest.mark.integration
+def test_false_alarms_are_counted_with_the_latest_revision():
+    # No event takes place in so short a run, and the benchmark prints the command of an inconclusive run.
+    options = ["--seeds", "1", "--jobs", "1", "--time-limit", "0.1", "--nemesis", "events"]
+    command = [sys.executable, BENCHMARKS / "false_alarms.py", *options]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=600)
+    (inconclusive,) = json.loads(done.stdout)["unknown"]
+    assert f"--revision {LATEST} " in inconclusive

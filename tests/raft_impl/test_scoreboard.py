@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from splitbrain.harness.definition.revisions import FIRST, LATEST
 from splitbrain.raft_impl.mutants import MUTANTS
 from support import ROOT
 
@@ -13,6 +14,9 @@ SCOREBOARD = ROOT / "benchmarks" / "mutants.py"
 PATCHES = sorted(SCOREBOARD.with_name("patches").glob("*.patch"))
 SAMPLE = {"E13": "recovery", "E6": "invariants", "D7": "invariants", "S9": "invariants", "C1": "linearizable"}
 """Bugs that take little to show, and a check that finds each."""
+
+with_revisions = pytest.mark.parametrize("revision", [FIRST, LATEST], ids=["first", "latest"])
+"""The simulated Raft gets the first revision by default, but only later revisions have an audit."""
 
 
 def scoreboard(*words, code=0):
@@ -23,8 +27,10 @@ def scoreboard(*words, code=0):
 
 
 @pytest.mark.release
-def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else():
-    found = scoreboard(*(f"--mutant={mutant}" for mutant in SAMPLE), "--seeds", 6)
+@with_revisions
+def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else(revision):
+    found = scoreboard(*(f"--mutant={mutant}" for mutant in SAMPLE), "--seeds", 6, "--revision", revision)
+    assert all(f"--revision {revision} " in row["command"] for row in found["mutants"])
     assert all(SAMPLE[row["mutant"]] in row["checks"] for row in found["mutants"])
     assert found["sound"]["runs"] == len(SAMPLE)
     assert found["sound"]["unknown"] == []
@@ -35,17 +41,20 @@ def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else():
 @pytest.mark.slow
 @pytest.mark.rotated
 @pytest.mark.parametrize("family", sorted({mutant[0] for mutant in MUTANTS}))
-def test_every_mutant_is_still_found(family):
+@with_revisions
+def test_every_mutant_is_still_found(family, revision):
     wanted = [mutant for mutant in MUTANTS if mutant[0] == family and mutant not in SAMPLE]
-    found = scoreboard(*(f"--mutant={mutant}" for mutant in wanted), "--seeds", 30, "--sound", 0)
+    mutants = [f"--mutant={mutant}" for mutant in wanted]
+    found = scoreboard(*mutants, "--seeds", 30, "--sound", 0, "--revision", revision)
     assert [row["mutant"] for row in found["mutants"] if row["checks"]] == wanted
 
 
 @pytest.mark.slow
 @pytest.mark.rotated
 @pytest.mark.parametrize("patch", PATCHES, ids=lambda patch: patch.stem)
-def test_every_patch_still_applies_and_is_found(patch):
-    (found,) = scoreboard("--patch", patch, "--seeds", 30, "--sound", 0)["mutants"]
+@with_revisions
+def test_every_patch_still_applies_and_is_found(patch, revision):
+    (found,) = scoreboard("--patch", patch, "--seeds", 60, "--sound", 0, "--revision", revision)["mutants"]
     assert found["checks"]
     assert "--nemesis all" not in found["command"], "give it options in SCENARIOS: without, it takes minutes"
 
@@ -65,3 +74,4 @@ def test_every_bug_has_options_that_show_it():
     """`--dry-run` prints them as commands, one for each bug."""
     done = subprocess.run([sys.executable, str(SCOREBOARD), "--dry-run"], capture_output=True, text=True, timeout=60)
     assert [line.split("--mutant ")[1].split()[0] for line in done.stdout.splitlines()] == list(MUTANTS)
+    assert all(f"--revision {LATEST}" in line for line in done.stdout.splitlines())
