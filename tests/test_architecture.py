@@ -397,7 +397,7 @@ def test_an_environment_stops_and_starts_a_node_only_when_asked_for_just_that():
     )
     others = {place for place in places if not re.fullmatch(rf".*:({PROCESS_ACTIONS}|setup|_start_first_time)", place)}
     assert others == {
-        "compose/environment.py:_start_until_nodes_run",  # a part of the setup
+        "compose/running/environment.py:_start_until_nodes_run",  # a part of the setup
         # These simulate what a process or its machine does.
         *("environments/sim/loop.py:step", "environments/sim/programs/node.py:terminate"),
         *("environments/sim/programs/process.py:_apply_output", "environments/sim/programs/process.py:_finish_step"),
@@ -410,16 +410,17 @@ def test_a_run_prints_only_progress_without_storing_it():
     places = find_functions(RUN_FOLDERS, lambda node: is_call_of(node, "say", "_say", "print", "warn"))
     assert places == {
         # Warnings, and the failure to store them.
-        *("nodes/warnings.py:add", "compose/project.py:_show", "run/runner.py:save_results"),
+        *("nodes/warnings.py:add", "compose/model/project.py:_show", "run/runner.py:save_results"),
         # A program of its own, for bug reports.
         "systems/builtin/raft_read.py:",
         # How the test is set up.
-        *("run/launch.py:run_here", "vm/host.py:run", "vm/host.py:_execute", "compose/environment.py:_announce"),
+        *("run/launch.py:run_here", "vm/host.py:run", "vm/host.py:_execute"),
+        "compose/running/environment.py:_announce",
         *("environments/docker/environment.py:_create_with_published_ports", "environments/ssh/login.py:new_client"),
         # Progress.
         *("run/preload.py:run", "run/preload.py:_report_progress", "run/final_phase.py:examine_all_keys"),
         *("run/launch.py:_run_again", "environments/real/tasks.py:report_progress"),
-        *("compose/environment.py:continue_startup", "compose/environment.py:restart_exited"),
+        *("compose/running/environment.py:continue_startup", "compose/running/environment.py:restart_exited"),
         *("environments/docker/base_image.py:_bootstrap", "environments/docker/node_image.py:ensure_node_image"),
         *("vm/host.py:_follow", "vm/cache.py:_build_entry", "vm/image.py:_build", "vm/tools.py:_unpack"),
         # The removal of what other runs have left.

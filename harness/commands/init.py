@@ -88,9 +88,9 @@ def init_command(
 
 def _init_compose(file: str, language: str | None, terminal: Terminal) -> None:
     """Write a client beside the Compose file, and print the section that names it."""
-    from splitbrain.harness.compose.guard import warn_of_omitted_files
-    from splitbrain.harness.compose.project import Project
-    from splitbrain.harness.compose.section import suggest_section
+    from splitbrain.harness.compose.guess.section import suggest_section
+    from splitbrain.harness.compose.model.guard import warn_of_omitted_files
+    from splitbrain.harness.compose.model.project import Project
 
     choose_system(None, file)
     if language not in (None, *_SKELETONS):

@@ -15,12 +15,12 @@ from typing import Any, ClassVar, get_args, get_origin, get_type_hints
 import msgspec
 
 from splitbrain.harness.clients.base import ClientCommand, split_command
-from splitbrain.harness.compose import guard
-from splitbrain.harness.compose.expansion import name_replicas
-from splitbrain.harness.compose.jobs import guess_jobs
-from splitbrain.harness.compose.placement import separate_host_volumes
-from splitbrain.harness.compose.project import SECTION, Project
-from splitbrain.harness.compose.values import add_project_values
+from splitbrain.harness.compose.model import guard
+from splitbrain.harness.compose.model.expansion import name_replicas
+from splitbrain.harness.compose.model.jobs import guess_jobs
+from splitbrain.harness.compose.model.placement import separate_host_volumes
+from splitbrain.harness.compose.model.project import SECTION, Project
+from splitbrain.harness.compose.model.values import add_project_values
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.location import NodeLocation

@@ -22,9 +22,9 @@ from splitbrain.harness.clients.process import (
     build_variables,
     parse_message,
 )
-from splitbrain.harness.compose.images import ensure_images
-from splitbrain.harness.compose.program import Model
-from splitbrain.harness.compose.project import Project
+from splitbrain.harness.compose.model.program import Model
+from splitbrain.harness.compose.model.project import Project
+from splitbrain.harness.compose.running.images import ensure_images
 from splitbrain.harness.compose.system import ComposeSystem
 from splitbrain.harness.environments.docker import containers, engine, resources
 from splitbrain.harness.nodes.location import NodeLocation

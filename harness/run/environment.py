@@ -95,8 +95,8 @@ def create_environment(
     if not is_survey:
         _require_complete_section(test)
     if test.environment == "docker":
-        from splitbrain.harness.compose.environment import ComposeEnvironment, Purpose
-        from splitbrain.harness.compose.survey import SurveyEnvironment
+        from splitbrain.harness.compose.guess.observe import SurveyEnvironment
+        from splitbrain.harness.compose.running.environment import ComposeEnvironment, Purpose
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
         from splitbrain.harness.environments.docker.system_image import PodEnvironment
 

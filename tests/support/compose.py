@@ -12,7 +12,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.compose.program import find_program
+from splitbrain.harness.compose.model.program import find_program
 from splitbrain.harness.environments.docker.base_image import ensure_base_image
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.errors import UsageError

@@ -8,14 +8,14 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
-from splitbrain.harness.compose.images import find_local_images
-from splitbrain.harness.compose.program import Model
-from splitbrain.harness.compose.restart import RestartPlan, Site
-from splitbrain.harness.compose.services import describe_node, describe_service
-from splitbrain.harness.compose.startup import COMPLETED
+from splitbrain.harness.compose.model.program import Model
+from splitbrain.harness.compose.model.services import describe_node, describe_service
+from splitbrain.harness.compose.model.startup import COMPLETED
+from splitbrain.harness.compose.running.images import find_local_images
 from splitbrain.harness.compose.system import ComposeSystem
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.report.bug import launch_image
+from splitbrain.harness.report.bug.compose_restart import RestartPlan, Site
 from splitbrain.harness.report.bug.launch import Draft, Launch, NoScriptError, list_programs, read_commands
 from splitbrain.harness.report.bug.mounted_files import MountedFiles
 from splitbrain.harness.report.bug.saved_data import Restart

@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.harness.compose.network import choose_pool
+from splitbrain.harness.compose.model.network import choose_pool
 from splitbrain.harness.compose.system import ComposeSystem
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.docker.resources import VOLUME

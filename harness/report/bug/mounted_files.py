@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from splitbrain.harness.compose.files import read_text
-from splitbrain.harness.compose.network import replace_addresses
-from splitbrain.harness.compose.program import Model
-from splitbrain.harness.compose.project import Project
-from splitbrain.harness.compose.restart import RestartPlan
-from splitbrain.harness.compose.values import read_variable
+from splitbrain.harness.compose.model.files import read_text
+from splitbrain.harness.compose.model.network import replace_addresses
+from splitbrain.harness.compose.model.program import Model
+from splitbrain.harness.compose.model.project import Project
+from splitbrain.harness.compose.model.values import read_variable
+from splitbrain.harness.report.bug.compose_restart import RestartPlan
 from splitbrain.harness.report.bug.launch import Draft
 
 _FOLDER = "mounted-files"

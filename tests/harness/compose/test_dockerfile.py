@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.compose.dockerfile import replace_images
-from splitbrain.harness.compose.images import _BuildPlan
-from splitbrain.harness.compose.project import Project
+from splitbrain.harness.compose.model.project import Project
+from splitbrain.harness.compose.running.dockerfile import replace_images
+from splitbrain.harness.compose.running.images import _BuildPlan
 from support.compose import require_compose, write_project
 
 

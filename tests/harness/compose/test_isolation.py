@@ -10,9 +10,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.compose.mounts import Storage
-from splitbrain.harness.compose.network import move_to_network
-from splitbrain.harness.compose.startup import Dependencies, ServiceState
+from splitbrain.harness.compose.model.mounts import Storage
+from splitbrain.harness.compose.model.network import move_to_network
+from splitbrain.harness.compose.model.startup import Dependencies, ServiceState
 from splitbrain.harness.errors import EnvironmentFailure
 
 NODES = ("kv1", "kv2")

@@ -8,16 +8,17 @@ import subprocess
 import pytest
 from ruamel.yaml import YAML
 
-from splitbrain.harness.compose import exposed, listeners, written
-from splitbrain.harness.compose.draft import Draft, find_section_file
-from splitbrain.harness.compose.jobs import guess_jobs
-from splitbrain.harness.compose.lasting import Activity, classify_processes
-from splitbrain.harness.compose.mounts import Storage
-from splitbrain.harness.compose.placement import separate_host_volumes
-from splitbrain.harness.compose.project import SECTION, Project
-from splitbrain.harness.compose.roles import guess_nodes
-from splitbrain.harness.compose.section import suggest_section
-from splitbrain.harness.compose.startup import Dependencies, ServiceState
+from splitbrain.harness.compose.guess import exposed, written
+from splitbrain.harness.compose.guess.draft import Draft, find_section_file
+from splitbrain.harness.compose.guess.roles import guess_nodes
+from splitbrain.harness.compose.guess.section import suggest_section
+from splitbrain.harness.compose.model.jobs import guess_jobs
+from splitbrain.harness.compose.model.mounts import Storage
+from splitbrain.harness.compose.model.placement import separate_host_volumes
+from splitbrain.harness.compose.model.project import SECTION, Project
+from splitbrain.harness.compose.model.startup import Dependencies, ServiceState
+from splitbrain.harness.compose.running import listeners
+from splitbrain.harness.compose.running.lasting import Activity, classify_processes
 from splitbrain.harness.environments.stray_data import WrittenFiles
 from support.compose import require_compose, run, write_project
 

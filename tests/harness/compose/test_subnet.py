@@ -12,7 +12,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from splitbrain.harness.compose import network, subnet
+from splitbrain.harness.compose.model import network
+from splitbrain.harness.compose.running import subnet
 from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.nodes.warnings import Warnings
 from support.compose import find_shell_image, run, write_project

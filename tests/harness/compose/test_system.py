@@ -19,10 +19,10 @@ from splitbrain.harness.campaign.create import resolve_defaults
 from splitbrain.harness.campaign.plan.expand import expand_cells
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.clients.base import ClientCommand
-from splitbrain.harness.compose import program
-from splitbrain.harness.compose.images import _BuildPlan
-from splitbrain.harness.compose.project import Project
-from splitbrain.harness.compose.section import suggest_section
+from splitbrain.harness.compose.guess.section import suggest_section
+from splitbrain.harness.compose.model import program
+from splitbrain.harness.compose.model.project import Project
+from splitbrain.harness.compose.running.images import _BuildPlan
 from splitbrain.harness.compose.system import list_jobs
 from splitbrain.harness.definition.builder import define, format_command
 from splitbrain.harness.definition.options import Options

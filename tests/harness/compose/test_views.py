@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.compose.mounts import Storage
-from splitbrain.harness.compose.startup import COMPLETED, ServiceState
-from splitbrain.harness.compose.viewers import Viewers
+from splitbrain.harness.compose.model.mounts import Storage
+from splitbrain.harness.compose.model.startup import COMPLETED, ServiceState
+from splitbrain.harness.compose.running.viewers import Viewers
 from splitbrain.harness.nodes.warnings import Warnings
 from support.compose import find_shell_image, run_for_results, write_project
 from support.flawed_runs import list_objections

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 from docker.errors import APIError
 
-from splitbrain.harness.compose.images import _keep_image
+from splitbrain.harness.compose.running.images import _keep_image
 from splitbrain.harness.environments.docker.base_image import identify_content
 from splitbrain.harness.environments.docker.containers import kill
 from splitbrain.harness.environments.docker.environment import remove_run

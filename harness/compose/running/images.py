@@ -1,0 +1,283 @@
+"""The images of a project's services. They are built under tags that only splitbrain uses, and run by their ids."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from copy import deepcopy
+from functools import partial
+from hashlib import sha256
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, NamedTuple
+
+from splitbrain.harness.compose.model import program
+from splitbrain.harness.compose.model.expansion import name_image
+from splitbrain.harness.compose.model.program import ComposeFailure, Model
+from splitbrain.harness.compose.model.project import Project
+from splitbrain.harness.environments.docker.base_image import has_containerd_store, require_image
+from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.node_image import remove_unfinished
+from splitbrain.harness.environments.docker.resources import LABEL, remove_container
+from splitbrain.harness.environments.real.tasks import report_progress
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.safety.escape import short
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+
+_NAME = "splitbrain-compose"
+_BUILT_VARIABLE = "SPLITBRAIN_BUILT_IMAGES"
+"""The id of each tag that this command has built. The runs of a campaign inherit it, and so test the same images."""
+_BUILD_TIMEOUT_S = 3600.0
+_KEPT_DAYS = 7
+
+_BUILD_CONTAINER = r"(?m)^ ---> Running in ([0-9a-f]{12})$"
+"""The container of a step in the output of a build without BuildKit, as in ` ---> Running in 4f2a9c0e71bd`."""
+
+
+async def ensure_images(engine: DockerEngine, say: Callable[[str], None], project: Project) -> dict[str, str]:
+    """Return the id of each service's image, after building or pulling it if necessary. Raises `UsageError`."""
+    services = project.services
+    platform = await engine.call("ask for the platform", _read_platform)
+    with TemporaryDirectory(prefix="splitbrain-") as scratch:
+        plan = _BuildPlan(project, Path(scratch), platform)
+        tags = {name: plan.add(name) for name, service in services.items() if "build" in service}
+        built = await _build_once(engine, say, project, plan.builds)
+
+    tags = _share_tags(project, tags)
+    images = {}
+    for name, service in services.items():
+        if tag := tags.get(name):
+            images[name] = built[tag]
+            continue
+        try:
+            images[name] = await require_image(engine, say, service["image"])
+        except UsageError as error:
+            raise UsageError(f"{project}: service {name}: {error}; build it, or correct `image`") from None
+    return images
+
+
+def _share_tags(project: Project, tags: Mapping[str, str]) -> dict[str, str]:
+    """Given the tags of the services that build an image, add those of the services that only name such an image."""
+    by_image = {_normalize(name_image(project.model, name)): tag for name, tag in tags.items()}
+    images = {name: _normalize(name_image(project.model, name)) for name in project.services}
+    shared = {name: by_image[image] for name, image in images.items() if image in by_image}
+    return {**shared, **tags}
+
+
+class LocalImage(NamedTuple):
+    """`details` is the engine's description."""
+
+    tag: str
+    is_built: bool
+    details: Model
+
+
+def find_local_images(project: Project) -> dict[str, LocalImage]:
+    """Return each service's image, without building or pulling it. Raises `UsageError` and `EnvironmentFailure`."""
+    return asyncio.run(DockerEngine().call("look at the images", partial(_inspect_images, project=project)))
+
+
+def _inspect_images(client: DockerClient, project: Project) -> dict[str, LocalImage]:
+    from docker.errors import NotFound
+
+    services = project.services
+    own_tags = {name: _describe_build(service)["image"] for name, service in services.items() if "build" in service}
+    built = _share_tags(project, own_tags)
+    images = {}
+    for name, service in services.items():
+        tag = built.get(name) or service["image"]
+        try:
+            images[name] = LocalImage(tag, name in built, client.images.get(tag).attrs)
+        except NotFound:
+            raise UsageError(f"the engine lacks the image of {name}, which `splitbrain try` builds or pulls") from None
+    return images
+
+
+def _normalize(image: str) -> str:
+    """Return the same name for all spellings of an image, such as `redis` and `docker.io/library/redis:latest`."""
+    image = image.removeprefix("index.docker.io/").removeprefix("docker.io/").removeprefix("library/")
+    has_tag = ":" in image.rpartition("/")[2]  # an earlier colon precedes the port of a registry
+    return image if has_tag else f"{image}:latest"
+
+
+class _BuildPlan:
+    """Services that only build images, each after those on which it is based.
+
+    If one service's image is based on another's, the team's tag of the base stands for whatever the team built last.
+    So the build uses a copy of the Dockerfile, in `scratch`, that names our tag instead.
+    """
+
+    def __init__(self, project: Project, scratch: Path, platform: str = "linux/amd64") -> None:
+        """`platform` is that of the engine."""
+        self.builds: dict[str, Model] = {}
+        self._project = project
+        self._scratch = scratch
+        self._platform = platform
+
+    def add(self, name: str, dependents: tuple[str, ...] = ()) -> str:
+        """Add the build of the service, and return its tag. `dependents` are the tags that wait for this one."""
+        service = _describe_build(self._project.all_services[name])
+        tag = str(service["image"])
+        if name in self.builds or tag in dependents:
+            return tag
+
+        dependents = (*dependents, tag)
+        self._rebase_contexts(service["build"], dependents)
+        self._rebase_dockerfile(name, service["build"], dependents)
+        self.builds[name] = service
+        return tag
+
+    def _rebase_contexts(self, build: Model, dependents: tuple[str, ...]) -> None:
+        """Add the builds that `additional_contexts` refers to, and name our tags there."""
+        contexts = build.get("additional_contexts", {})
+        for key, source in contexts.items():
+            if source.startswith("service:"):
+                self.add(source.removeprefix("service:"), dependents)
+            elif source.startswith("docker-image://"):
+                image = source.removeprefix("docker-image://")
+                if tag := self._rebase(image, dependents):
+                    contexts[key] = f"docker-image://{tag}"
+
+    def _rebase_dockerfile(self, name: str, build: Model, dependents: tuple[str, ...]) -> None:
+        """Add the builds that the Dockerfile refers to, and name our tags in a copy of it."""
+        if "dockerfile_inline" in build:
+            build["dockerfile_inline"] = self._rebase_text(name, build["dockerfile_inline"], dependents)
+            return
+        file = Path(build["context"], build.get("dockerfile", "Dockerfile"))
+        if not os.path.isfile(file):  # the context may be a URL
+            if not os.path.isabs(build["context"]):
+                self._warn_of_unread(name, "it is not on this machine")
+            return
+
+        # This keeps every byte, whatever the real encoding is.
+        text = file.read_bytes().decode(errors="surrogateescape")
+        rebased = self._rebase_text(name, text, dependents)
+        if rebased != text:
+            copy = self._scratch / f"{name}.Dockerfile"
+            copy.write_bytes(rebased.encode(errors="surrogateescape"))
+            with suppress(FileNotFoundError):
+                shutil.copyfile(f"{file}.dockerignore", f"{copy}.dockerignore")
+            build["dockerfile"] = str(copy)
+
+    def _rebase_text(self, name: str, text: str, dependents: tuple[str, ...]) -> str:
+        """Return the text of the service's Dockerfile with our tags."""
+        if not self._has_other_builds(name):
+            return text
+        try:
+            from splitbrain.harness.compose.running.dockerfile import replace_images
+        except ModuleNotFoundError as error:
+            raise UsageError(f"reading Dockerfiles needs {error.name}: install splitbrain's extra `docker`") from None
+
+        service = self._project.all_services[name]
+        target = service.get("platform") or os.environ.get("DOCKER_DEFAULT_PLATFORM") or self._platform
+        predefined = _describe_platform("BUILD", self._platform) | _describe_platform("TARGET", target)
+        try:
+            return replace_images(text, service["build"], predefined, partial(self._rebase, dependents=dependents))
+        except ValueError as error:  # the builder may still accept it, since `# syntax` can select another language
+            self._warn_of_unread(name, short(str(error), 200))
+            return text
+
+    def _has_other_builds(self, name: str) -> bool:
+        """Return whether the project builds an image on which that of the service could be based."""
+        services = self._project.all_services
+        return any(other["build"] != services[name]["build"] for other in services.values() if "build" in other)
+
+    def _warn_of_unread(self, name: str, reason: str) -> None:
+        if self._has_other_builds(name):
+            problem = f"the Dockerfile of {name} cannot be read ({reason})"
+            advice = "if it names another service's image, run `docker compose build` first, or an old one is tested"
+            self._project.warnings.add("project", f"{problem}; {advice}")
+
+    def _rebase(self, image: str, dependents: tuple[str, ...]) -> str | None:
+        """If another service builds the image, even in an inactive profile, add that build and return our tag."""
+        active_first = self._project.services | self._project.all_services
+        model = self._project.model | {"services": active_first}
+        for name, service in active_first.items():
+            if "build" not in service:
+                continue
+            team_tags = [name_image(model, name), *service["build"].get("tags", ())]
+            if _normalize(image) not in map(_normalize, team_tags):
+                continue
+            is_cycle = _describe_build(service)["image"] in dependents
+            if not is_cycle:
+                return self.add(name, dependents)
+        return None
+
+
+def _read_platform(client: DockerClient) -> str:
+    version = client.version()
+    return f"{version['Os']}/{version['Arch']}"
+
+
+def _describe_platform(role: str, platform: str) -> dict[str, str]:
+    """Return the arguments that the builder defines for a platform such as `linux/arm/v7`."""
+    system, _, processor = platform.partition("/")
+    architecture, _, variant = processor.partition("/")
+    return {f"{role}PLATFORM": platform, f"{role}OS": system, f"{role}ARCH": architecture, f"{role}VARIANT": variant}
+
+
+def _describe_build(service: Model) -> Model:
+    """Return a service that only builds the image, under a tag that equal builds share."""
+    # `tags` and `cache_to` would overwrite the team's own images and caches.
+    build = {key: deepcopy(value) for key, value in service["build"].items() if key not in ("tags", "cache_to")}
+    build["labels"] = {**build.get("labels", {}), f"{LABEL}.image": "compose"}
+    described = {"build": build}
+    if "platform" in service:
+        described["platform"] = service["platform"]
+
+    checksum = sha256(json.dumps(described, sort_keys=True).encode()).hexdigest()[:12]
+    return {**described, "image": f"{_NAME}:{checksum}"}
+
+
+async def _build_once(
+    engine: DockerEngine, say: Callable[[str], None], project: Project, builds: dict[str, Model]
+) -> dict[str, str]:
+    """Build the images that this command has not built yet, and return the id of each tag."""
+    built: dict[str, str] = json.loads(os.environ.get(_BUILT_VARIABLE, "{}"))
+    model = {"services": builds, "secrets": project.model.get("secrets", {})}
+    for name, service in builds.items():
+        tag = service["image"]
+        if tag in built:
+            continue
+        try:
+            async with report_progress(say, f"building the image of {name}"):
+                await program.call(_NAME, model, project.file.parent, ["build", name], _BUILD_TIMEOUT_S)
+        except ComposeFailure as failure:
+            # Without BuildKit, the container of the step that failed stays.
+            if containers := re.findall(_BUILD_CONTAINER, failure.output):
+                await engine.call("remove the container of a build", partial(remove_container, name=containers[-1]))
+            await engine.call("remove the layers of a build", partial(remove_unfinished, output=failure.output))
+            hint = f"`docker compose build {name}` shows the whole output"
+            raise UsageError(f"{project}: the image of {name} cannot be built: {failure}; {hint}") from None
+        built[tag] = await engine.call(f"look for the image {tag}", partial(_keep_image, tag=tag))
+        os.environ[_BUILT_VARIABLE] = json.dumps(built)
+    return built
+
+
+def _keep_image(client: DockerClient, tag: str) -> str:
+    """Return the image's id. Where the next build would delete the image, give it a second tag for some days."""
+    image = str(client.images.get(tag).id)
+    if has_containerd_store(client):
+        today = int(time.time() // 86_400)
+        client.api.tag(image, _NAME, f"kept-{today}-{image[-12:]}")
+        _remove_kept_tags(client, before_day=today - _KEPT_DAYS)
+    return image
+
+
+def _remove_kept_tags(client: DockerClient, before_day: int) -> None:
+    from docker.errors import APIError
+
+    tags = [tag for image in client.api.images(name=_NAME) for tag in image["RepoTags"] or ()]
+    for tag in tags:
+        day = re.search(r":kept-(\d+)-", tag)
+        if day and int(day[1]) < before_day:
+            with suppress(APIError):  # it is in use, or another harness was faster
+                client.api.remove_image(tag)
