@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.compose.guess.draft import find_section_file
 from splitbrain.harness.compose.guess.observe import Helpers, Ports, SurveyEnvironment
-from splitbrain.harness.compose.running.listeners import choose_port
+from splitbrain.harness.compose.guess.ports import choose_port
 from splitbrain.harness.compose.system import ComposeSystem, guess_own_jobs, list_jobs
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.nodes.timeouts import describe_setting

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+from splitbrain.harness.compose.guess.ports import parse_exposed
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.running import calls
-from splitbrain.harness.compose.running.listeners import parse_exposed
 from splitbrain.harness.environments.docker import engine
 from splitbrain.harness.errors import EnvironmentFailure
 

@@ -7,13 +7,15 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from splitbrain.harness.compose.guess import written
+from splitbrain.harness.compose.guess.data_advice import DataAdvice, advise_on_missing_volume, advise_on_stray_files
 from splitbrain.harness.compose.guess.draft import Draft
+from splitbrain.harness.compose.guess.ports import list_declared, parse_exposed, sort_ports
 from splitbrain.harness.compose.model.jobs import never_finishes
 from splitbrain.harness.compose.model.startup import describe_unhealthy
-from splitbrain.harness.compose.running import calls, listeners
-from splitbrain.harness.compose.running.data import OWN_VOLUME_HINT, DataAdvice
+from splitbrain.harness.compose.running import calls
+from splitbrain.harness.compose.running.data import OWN_VOLUME_HINT
 from splitbrain.harness.compose.running.environment import ComposeEnvironment
-from splitbrain.harness.compose.running.listeners import Socket
+from splitbrain.harness.compose.running.sockets import READ_SOCKETS, Socket, parse_sockets
 from splitbrain.harness.environments.base import Node, StartNode
 from splitbrain.harness.environments.stray_data import WrittenFiles
 from splitbrain.harness.errors import UsageError
@@ -79,7 +81,7 @@ class SurveyEnvironment(ComposeEnvironment):
         sockets = await self.on_all(self.nodes, self._list_sockets)
         services = self._project.services
         # Often only one node publishes the port that all of them have.
-        in_file = [port for service in self._system.nodes for port in listeners.list_declared(services[service])]
+        in_file = [port for service in self._system.nodes for port in list_declared(services[service])]
 
         ports = {}
         for service in self._system.nodes:
@@ -89,17 +91,17 @@ class SurveyEnvironment(ComposeEnvironment):
             unreachable = sorted(str(socket) for socket in sockets[replicas[0]] if socket.port not in of_replicas[0])
 
             image = self._image_details[self._image(replicas[0])]
-            in_image = listeners.parse_exposed(image["Config"].get("ExposedPorts") or ())
-            own = listeners.list_declared(services[service])
+            in_image = parse_exposed(image["Config"].get("ExposedPorts") or ())
+            own = list_declared(services[service])
             declared = [*own, *in_file, *in_image]
             # Images expose many optional ports, so only one that would be chosen is worth waiting for.
-            awaited = own if in_file else listeners.sort_ports(reachable.union(in_image), declared)[:1]
+            awaited = own if in_file else sort_ports(reachable.union(in_image), declared)[:1]
             expected = [port for port in awaited if port not in reachable]
-            ports[service] = Ports(listeners.sort_ports(reachable, declared), unreachable, expected)
+            ports[service] = Ports(sort_ports(reachable, declared), unreachable, expected)
         return ports
 
     async def _list_sockets(self, node: Node) -> set[Socket]:
-        return listeners.parse_sockets(await self._run_in_network_of(node, listeners.READ_SOCKETS))
+        return parse_sockets(await self._run_in_network_of(node, READ_SOCKETS))
 
     async def _select_reachable(self, node: Node, sockets: set[Socket]) -> set[int]:
         """Return the ports that accept connections to the node's IPv4 address."""
@@ -167,15 +169,31 @@ class SurveyEnvironment(ComposeEnvironment):
             problem = f"several nodes write {short(file)} in a mount that they share"
             return DataAdvice(f"{problem}; {OWN_VOLUME_HINT}; otherwise leave out disk faults", is_problem=True)
 
-        advice = await self._data.advise(stray, {node: self._find_container(node) for node in self.nodes}, empty)
+        if not any(stray.values()):  # then the files are expected in the directories that are still empty
+            stray = {node: [f"{directory}/*" for directory in directories] for node, directories in empty.items()}
+        advice = await self._advise({node: files for node, files in stray.items() if files})
         if advice and advice.data:
             self.draft.add("data", advice.data, "where the nodes keep data outside their own volumes")
         if advice and advice.copied:
             self.draft.add("copied", advice.copied, "remove this if the nodes do not need the files that are there")
         return advice
 
+    async def _advise(self, stray: Mapping[Node, Sequence[str]]) -> DataAdvice | None:
+        """Return the advice for the nodes that keep these files outside their volumes; None if none is needed."""
+        storage = self._storage
+        assert storage is not None
+        if stray:
+            added = {node: await self._list_added(node) for node in stray}
+            return advise_on_stray_files(stray, added, storage)
+        if bare_node := self._data.find_node_without_data():
+            return advise_on_missing_volume(bare_node, storage)
+        return None
+
+    async def _list_added(self, node: Node) -> Sequence[str]:
+        return await self._call_container("compare a container", self._find_container(node), calls.list_added)
+
     async def _list_written(self, node: Node) -> WrittenFiles:
         assert self.stray_data is not None
         named = written.list_named_paths(self._original["services"][node], self._image_details[self._image(node)])
-        added = await self._call_container("compare a container", self._find_container(node), calls.list_added)
+        added = await self._list_added(node)
         return await self.stray_data.list_written(node, [*named, *added])

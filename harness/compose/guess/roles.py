@@ -13,11 +13,11 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from splitbrain.harness.compose.guess.ports import list_declared
 from splitbrain.harness.compose.model.expansion import count_replicas
 from splitbrain.harness.compose.model.jobs import find_last_step, guess_jobs, has_job_word, is_idle, join_command
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.model.startup import COMPLETED, needs_node
-from splitbrain.harness.compose.running.listeners import list_declared
 
 _SIDE_SERVERS = (
     r".*proxy|nginx|envoy|traefik|caddy|lb|.*balancer|pgbouncer|pgpool|gateway|ingress"

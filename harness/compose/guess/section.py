@@ -1,4 +1,4 @@
-"""Guess the section `x-splitbrain` without starting the project. `survey` completes it from a running one."""
+"""Guess the section `x-splitbrain` without starting the project. `observe` completes it from a running one."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.compose.guess.draft import Draft
 from splitbrain.harness.compose.guess.exposed import find_exposed
+from splitbrain.harness.compose.guess.ports import PortChoice, choose_port, list_declared, sort_ports
 from splitbrain.harness.compose.guess.roles import guess_nodes, list_init_containers
 from splitbrain.harness.compose.model.jobs import find_last_step, guess_jobs, has_job_word, is_idle
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.model.project import Project
-from splitbrain.harness.compose.running.listeners import PortChoice, choose_port, list_declared, sort_ports
 
 
 def suggest_section(project: Project, client: Sequence[str]) -> str:

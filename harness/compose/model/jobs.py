@@ -1,4 +1,7 @@
-"""Guess from a Compose file which helpers are jobs, for which clients must wait. `lasting` looks at running ones."""
+"""Guess from a Compose file which helpers are jobs, for which clients must wait.
+
+`running.lasting` looks at the helpers once they run.
+"""
 
 from __future__ import annotations
 

@@ -1,15 +1,11 @@
-"""Fill and restore the nodes' data, which `mounts` has moved to `node.data`, and say what is not there."""
+"""Fill and restore the nodes' data, which `mounts` has moved to `node.data`, and say why faults cannot reach it."""
 
 from __future__ import annotations
 
-import os
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from functools import partial
-from pathlib import Path, PurePosixPath
-from typing import NamedTuple
 
-from splitbrain.harness.compose.guess.draft import format_list
 from splitbrain.harness.compose.model.mounts import Storage, locate_in_source
 from splitbrain.harness.compose.model.project import SECTION
 from splitbrain.harness.compose.running import calls
@@ -25,18 +21,6 @@ _INITIAL = f"{VOLUME}/.initial"
 FILLED = f"{VOLUME}/.filled"
 """An empty file, whose time is that of the copy. Anything newer was written by the node."""
 OWN_VOLUME_HINT = "if each node is meant to have its own, as on separate hosts, give each its own volume in `volumes`"
-
-
-class DataAdvice(NamedTuple):
-    """How disk faults can reach all data."""
-
-    sentence: str
-    data: Sequence[str] = ()
-    """The directories to add to the key `data`."""
-    copied: Sequence[str] = ()
-    """Those to add to `copied`."""
-    is_problem: bool = False
-    """Whether the project itself has to change."""
 
 
 class NodeData:
@@ -104,7 +88,7 @@ class NodeData:
 
     def find_obstacle(self) -> str | None:
         """Return why faults cannot reach the data of every node; None if they can."""
-        node = self._find_node_without_data()
+        node = self.find_node_without_data()
         if node is None:
             return None
         if self._storage.listed and self._storage.separates:
@@ -112,7 +96,7 @@ class NodeData:
         hint = f"if it stores data, `splitbrain try` prints the line `data` for {SECTION}; if not, leave the fault out"
         return f"{node} has no volume that only it uses: {hint}"
 
-    def _find_node_without_data(self) -> Node | None:
+    def find_node_without_data(self) -> Node | None:
         for node, paths in self._storage.data.items():
             if not paths:
                 return node
@@ -145,88 +129,6 @@ class NodeData:
             if is_whole_mount and not names:
                 return f"{node} writes nothing"
         return None
-
-    async def advise(
-        self, stray: Mapping[Node, Sequence[str]], containers: Mapping[Node, str], empty: Mapping[Node, Sequence[str]]
-    ) -> DataAdvice | None:
-        """Return the advice for the files that each node keeps outside its volumes; None if none is needed.
-
-        If there are no such files, they are expected in the directories in `empty`.
-        """
-        if not any(stray.values()):
-            stray = {node: [f"{directory}/*" for directory in directories] for node, directories in empty.items()}
-        outside: dict[Node, list[str]] = {}
-        for node, files in stray.items():
-            if files:
-                added = await self._engine.call("compare a container", partial(calls.list_added, name=containers[node]))
-                outside[node] = sorted({self._choose_directory(node, PurePosixPath(file), added) for file in files})
-
-        for node, directories in outside.items():
-            if "/" in directories or VOLUME in directories:
-                file = min(stray[node], key=lambda path: path.count("/"))
-                sentence = f"{node} keeps data in {short(file)}, where no volume can be; move it"
-                return DataAdvice(sentence, is_problem=True)
-        if outside:
-            return self._advise_on_stray_data(outside)
-        if bare_node := self._find_node_without_data():
-            return self._advise_on_missing_volume(bare_node)
-        return None
-
-    def _advise_on_stray_data(self, outside: Mapping[Node, Sequence[str]]) -> DataAdvice:
-        """Return the advice for nodes that keep data in these directories, which are not volumes of their own."""
-        node = min(outside)
-        directories = [path for paths in outside.values() for path in paths]
-        problem = f"{node} keeps data in {short(', '.join(outside[node]))}, which no power failure reaches"
-
-        contents = [self._find_content(node, path) for path in directories]
-        project, *already_copied = self._storage.copied
-        needed = sorted({os.path.relpath(path, project) for path in contents if path})
-        if needed:
-            copied = [os.path.relpath(path, project) for path in already_copied] + needed
-            problem += f"; if the nodes need the files that are there now, add copied: {format_list(copied)}"
-        return self._suggest_data(problem, directories)._replace(copied=needed)
-
-    def _advise_on_missing_volume(self, node: Node) -> DataAdvice:
-        """Return the advice for a node that has neither a volume nor stray data."""
-        of_other_nodes = [path for paths in self._storage.data.values() for path in paths]
-        if not of_other_nodes or self._storage.listed:
-            hint = "if it stores none with a working client either, leave out disk faults"
-            return DataAdvice(f"{node} has no volume, and was not seen to store data; {hint}")
-        problem = f"{node} stores no data, but disk faults need a directory in every node"
-        return self._suggest_data(problem, of_other_nodes[:1])
-
-    def _suggest_data(self, problem: str, directories: Sequence[str]) -> DataAdvice:
-        outermost = {path for path in directories if not any(path.startswith(f"{other}/") for other in directories)}
-        paths = sorted(outermost.union(self._storage.listed))
-        sentence = f"{problem}; add this line to {SECTION}: data: {format_list(paths)}"
-        return DataAdvice(sentence, data=sorted(outermost.difference(self._storage.listed)))
-
-    def _choose_directory(self, node: Node, file: PurePosixPath, added: Sequence[str]) -> str:
-        """Return the directory that `data` should list for a stray file. `added` has the paths that the image lacks."""
-        mount = self._storage.find_mount(node, str(file))
-        if mount is None:
-            created = [str(parent) for parent in file.parents if str(parent) in added]
-            return created[-1] if created else str(file.parent)  # the last parent is the outermost
-
-        # A mount of the whole project also has its programs, so only the subdirectory with the file counts as data.
-        target = PurePosixPath(mount["target"])
-        original = self._storage.find_original(mount)
-        project = self._storage.copied[0]
-        has_project = original is not None and project.is_relative_to(original)
-        parts = file.relative_to(target).parts
-        if has_project and len(parts) > 1:
-            return str(target / parts[0])
-        return str(target)
-
-    def _find_content(self, node: Node, path: str) -> Path | None:
-        """Return the team's directory at this path, if it has files that the node would no longer get as `data`."""
-        mount = self._storage.find_mount(node, path)
-        if mount is None or mount["target"] != path:
-            return None
-        original = self._storage.find_original(mount)
-        if original is None or original in self._storage.copied:
-            return None
-        return original if any(original.glob("*")) else None
 
     async def _list_changes(self, node: Node, path: str) -> list[str]:
         """Return what the node has created or changed there. The names of directories end with a slash."""

@@ -9,7 +9,7 @@ from functools import partial
 
 from splitbrain.harness.compose.model.jobs import has_job_word, is_endless_loop, is_idle
 from splitbrain.harness.compose.model.program import Model
-from splitbrain.harness.compose.running import calls, listeners
+from splitbrain.harness.compose.running import calls, sockets
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.errors import EnvironmentFailure
 
@@ -72,9 +72,9 @@ class LastingHelpers:
         # A job may serve metrics while it works. In the network of another service, the sockets may be that one's.
         if has_job_word(helper) or "network_mode" in service:
             return None
-        read = partial(calls.run_in_network, name=container, agent=agent, command=listeners.READ_SOCKETS)
+        read = partial(calls.run_in_network, name=container, agent=agent, command=sockets.READ_SOCKETS)
         table = await self._engine.call(f"list the sockets of {helper}", read)
-        if any(not socket.address.is_loopback for socket in listeners.parse_sockets(table)):
+        if any(not socket.address.is_loopback for socket in sockets.parse_sockets(table)):
             return Activity.SERVING
         return None
 

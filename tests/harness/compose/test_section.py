@@ -10,6 +10,7 @@ from ruamel.yaml import YAML
 
 from splitbrain.harness.compose.guess import exposed, written
 from splitbrain.harness.compose.guess.draft import Draft, find_section_file
+from splitbrain.harness.compose.guess.ports import sort_ports
 from splitbrain.harness.compose.guess.roles import guess_nodes
 from splitbrain.harness.compose.guess.section import suggest_section
 from splitbrain.harness.compose.model.jobs import guess_jobs
@@ -17,7 +18,7 @@ from splitbrain.harness.compose.model.mounts import Storage
 from splitbrain.harness.compose.model.placement import separate_host_volumes
 from splitbrain.harness.compose.model.project import SECTION, Project
 from splitbrain.harness.compose.model.startup import Dependencies, ServiceState
-from splitbrain.harness.compose.running import listeners
+from splitbrain.harness.compose.running import sockets
 from splitbrain.harness.compose.running.lasting import Activity, classify_processes
 from splitbrain.harness.environments.stray_data import WrittenFiles
 from support.compose import require_compose, run, write_project
@@ -139,13 +140,13 @@ def test_init_lists_only_clear_jobs(tmp_path):
     ],
 )
 def test_the_port_for_clients_comes_first(ports, declared, best):
-    assert listeners.sort_ports(ports, declared)[0] == best
+    assert sort_ports(ports, declared)[0] == best
 
 
 def test_listeners_are_read_from_the_kernel():
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
-        table = subprocess.check_output(listeners.READ_SOCKETS, text=True, timeout=60)
-        found = {(str(address), port) for address, port in listeners.parse_sockets(table)}
+        table = subprocess.check_output(sockets.READ_SOCKETS, text=True, timeout=60)
+        found = {(str(address), port) for address, port in sockets.parse_sockets(table)}
         assert server.getsockname() in found
         assert client.getsockname() not in found
 
