@@ -420,7 +420,7 @@ def test_a_run_prints_only_progress_without_storing_it():
         # Progress.
         *("run/preload.py:run", "run/preload.py:_report_progress", "run/final_phase.py:examine_all_keys"),
         *("run/launch.py:_run_again", "environments/real/tasks.py:report_progress"),
-        *("compose/running/environment.py:continue_startup", "compose/running/environment.py:restart_exited"),
+        *("compose/running/readiness.py:find_wait", "compose/running/environment.py:restart_exited"),
         *("environments/docker/base_image.py:_bootstrap", "environments/docker/node_image.py:ensure_node_image"),
         *("vm/host.py:_follow", "vm/cache.py:_build_entry", "vm/image.py:_build", "vm/tools.py:_unpack"),
         # The removal of what other runs have left.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import Any, NamedTuple
 
 from splitbrain.harness.compose.guess import written
@@ -12,7 +11,6 @@ from splitbrain.harness.compose.guess.draft import Draft
 from splitbrain.harness.compose.guess.ports import list_declared, parse_exposed, sort_ports
 from splitbrain.harness.compose.model.jobs import never_finishes
 from splitbrain.harness.compose.model.startup import describe_unhealthy
-from splitbrain.harness.compose.running import calls
 from splitbrain.harness.compose.running.data import OWN_VOLUME_HINT
 from splitbrain.harness.compose.running.environment import ComposeEnvironment
 from splitbrain.harness.compose.running.sockets import READ_SOCKETS, Socket, parse_sockets
@@ -62,10 +60,10 @@ class SurveyEnvironment(ComposeEnvironment):
     async def start_services(self, restart: StartNode) -> str | None:
         """Start what is due, and return what is not ready. Raises `UsageError` if a node has exited for good."""
         dependency = await self._start_due_services(restart)
-        states = await self._inspect_services()
+        states = await self.containers.inspect_started()
         exited = [node for node in self.nodes if states[node].exit_code is not None]
         if exited:
-            problem = f"{exited[0]} {await self._describe_exit(exited[0])}"
+            problem = f"{exited[0]} {await self.containers.describe_exit(exited[0])}"
             if not await self.restart_exited(exited, restart, is_startup=True):
                 raise UsageError(problem)
             return problem
@@ -118,13 +116,12 @@ class SurveyEnvironment(ComposeEnvironment):
         return ports
 
     async def _run_in_network_of(self, node: Node, command: Sequence[str]) -> str:
-        run = partial(calls.run_in_container, command=command)
-        return await self._call_container(f"look at the ports of {node}", self._agent_container(node), run)
+        return await self.containers.run_beside(node, command, f"look at the ports of {node}")
 
     # -- helpers
 
     async def observe_helpers(self) -> Helpers:
-        states = await self._inspect_services()
+        states = await self.containers.inspect_started()
         helpers = Helpers([], {}, [], [], [])
         for service, replicas in self._replicas.items():
             if service in self._system.nodes or not replicas:
@@ -132,7 +129,7 @@ class SurveyEnvironment(ComposeEnvironment):
             codes = {name: states[name].exit_code if name in states else None for name in replicas}
             failed = [name for name, code in codes.items() if code]
             if failed:
-                helpers.failed[service] = await self._describe_exit(failed[0])
+                helpers.failed[service] = await self.containers.describe_exit(failed[0])
             elif None not in codes.values():
                 helpers.finished.append(service)
             elif await self._is_lasting(replicas[0]):
@@ -146,7 +143,7 @@ class SurveyEnvironment(ComposeEnvironment):
     async def _is_lasting(self, helper: str) -> bool:
         if helper == self._client_service or never_finishes(self._original["services"][helper]):
             return True
-        return await self._find_lasting_activity(helper) is not None
+        return await self._lasting.look_at(helper) is not None
 
     # -- data
 
@@ -183,17 +180,14 @@ class SurveyEnvironment(ComposeEnvironment):
         storage = self._storage
         assert storage is not None
         if stray:
-            added = {node: await self._list_added(node) for node in stray}
+            added = {node: await self.containers.list_added(node) for node in stray}
             return advise_on_stray_files(stray, added, storage)
         if bare_node := self._data.find_node_without_data():
             return advise_on_missing_volume(bare_node, storage)
         return None
 
-    async def _list_added(self, node: Node) -> Sequence[str]:
-        return await self._call_container("compare a container", self._find_container(node), calls.list_added)
-
     async def _list_written(self, node: Node) -> WrittenFiles:
         assert self.stray_data is not None
         named = written.list_named_paths(self._original["services"][node], self._image_details[self._image(node)])
-        added = await self._list_added(node)
+        added = await self.containers.list_added(node)
         return await self.stray_data.list_written(node, [*named, *added])

@@ -9,7 +9,6 @@ from __future__ import annotations
 import dataclasses
 import posixpath
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any, ClassVar
@@ -27,17 +26,17 @@ from splitbrain.harness.compose.model.services import describe_node, describe_se
 from splitbrain.harness.compose.model.startup import (
     Dependencies,
     ServiceExited,
-    ServiceState,
-    describe_unhealthy,
     is_restarted,
 )
 from splitbrain.harness.compose.running import calls
 from splitbrain.harness.compose.running.clients import ServiceClients
+from splitbrain.harness.compose.running.containers import ServiceContainers
 from splitbrain.harness.compose.running.data import NodeData
 from splitbrain.harness.compose.running.helpers import HelperDependencies
 from splitbrain.harness.compose.running.images import ensure_images
-from splitbrain.harness.compose.running.lasting import Activity, LastingHelpers
+from splitbrain.harness.compose.running.lasting import LastingHelpers
 from splitbrain.harness.compose.running.ports import watch_published_ports
+from splitbrain.harness.compose.running.readiness import Readiness
 from splitbrain.harness.compose.running.subnet import FileSubnet
 from splitbrain.harness.compose.running.view_monitor import ViewMonitor
 from splitbrain.harness.compose.running.viewers import Viewers
@@ -56,13 +55,10 @@ from splitbrain.harness.environments.base import (
 from splitbrain.harness.environments.docker import containers, resources
 from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
-from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S
 from splitbrain.harness.environments.real.tasks import gather_all
-from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.timeouts import describe_setting
-from splitbrain.harness.nodes.warnings import EVIDENCE
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.store import HELPER_LOGS
 from splitbrain.harness.systems.commands import ask_adapter
 
 _COMPOSE_TIMEOUT_S = 300.0
@@ -72,8 +68,6 @@ _POLL_S = 0.1
 _MAX_RESTARTS = 6
 _FIRST_RESTART_NS = 500_000_000
 """The least time between a node's first restart and its second. It doubles with each further restart."""
-_PATIENCE_FOR_PORT = 0.25
-"""For which part of the startup timeout a healthy node may listen only on other ports."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -89,7 +83,7 @@ class Purpose:
 
 
 class ComposeEnvironment(PodEnvironment, Deployment):
-    """Nodes and helpers that are the services of a Compose project."""
+    """An environment whose nodes and helpers are the services of a Compose project."""
 
     _system: ComposeSystem
     _linux_capabilities: ClassVar[Mapping[str, Collection[str]]] = {
@@ -108,9 +102,6 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._service_of = {name: service for service, names in self._replicas.items() for name in names}
         self._original = expand_replicas(self._project.model, self._replicas)
         self._start_order = Dependencies(self._original["services"], self.nodes)
-        self._jobs = self._list_replicas(list_jobs(type(system)))
-        """The jobs that have neither finished nor been given up."""
-        self._lasting = LastingHelpers(self._engine, self._original["services"], self.now_ns)
         self._labels = resources.run_labels(self._run_name)
         self._model: Model = {}
         self._templates: dict[Node, Model] = {}
@@ -123,15 +114,22 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         """How often in a row each node has been restarted after an exit, and when it may be again."""
         self._unstarted: dict[str, str] = {}
         """The service of each node's container that Compose has yet to start, and to give its secrets."""
-        self._started: set[str] = set()
-        self._helpers: dict[str, str] = {}
-        """The container of each helper service."""
-        self._exited_helpers: set[str] = set()
-        """Those that have exited while the cluster formed."""
-        self._unheard_since_ns: dict[Node, int | None] = {}
-        """Since when each healthy node has listened only on other ports; None once it has opened its own."""
-        self._awaited_job: str | None = None
         self._client_service = self._choose_client_service()
+        self.containers = ServiceContainers(
+            self, self._engine, lambda node: self._current[node][NO_ROLE], self._agent_container
+        )
+        self._lasting = LastingHelpers(self._engine, self.containers, self._original["services"], self.now_ns)
+        self._readiness = Readiness(
+            environment=self,
+            system=system,
+            containers=self.containers,
+            lasting=self._lasting,
+            service_of=self._service_of,
+            client_service=self._client_service,
+            jobs=self._list_replicas(list_jobs(type(system))),
+            get_port=lambda node: self._locations[node].port,
+            find_port_use=self.find_port_use,
+        )
         self._dependencies = HelperDependencies(
             services=self._original["services"],
             nodes=self.nodes,
@@ -139,7 +137,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             client_service=self._client_service,
             filters=self._filters,
             get_addresses=lambda: self._addresses,
-            list_neighbours=self._list_neighbours,
+            list_neighbours=self.containers.list_neighbours,
         )
 
     def _choose_client_service(self) -> str | None:
@@ -252,7 +250,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         deadline_ns = self.now_ns() + int(timeout_s * 1e9)
         while True:
             wait = await self._start_due_services(self.start)
-            if not wait or self._started.issuperset(self.nodes):
+            if not wait or self.containers.started.issuperset(self.nodes):
                 return
             if self.now_ns() > deadline_ns:
                 hint = f"if it needs longer, raise {describe_setting('startup_timeout')}"
@@ -274,7 +272,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             spawn=self.spawn,
             run=self._run_name,
             service=self._client_service,
-            container=self._helpers[self._client_service],
+            container=self.containers.helpers[self._client_service],
             agent=self._agent_container(self.nodes[0]),
             command=pool.command.words,
             locations=locations,
@@ -307,9 +305,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         await self._require_faults()  # this decides whether the viewers need launchers
         filling_jobs = self._order_filling_jobs_first(storage)
         self._viewers = Viewers(storage, filling_jobs, DISK in self._layers.wanted, self.warnings)
-        self._view_monitor = ViewMonitor(
-            self._viewers, storage, self._dependencies, self._call_agent, self._run_beside, self._inspect_services
-        )
+        self._view_monitor = ViewMonitor(self._viewers, storage, self._dependencies, self._call_agent, self.containers)
         await self._data.create()
         copies = f"{resources.VOLUME}/{calls.COPIES}"
         for path, text in edits.items():
@@ -325,7 +321,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         """Let each node wait for the jobs that write to its data, which is saved when it starts. Return those jobs."""
         if not self._system.jobs or not self._purpose.needs_data:
             return set()
-        filling = [(node, job) for node in storage.data for job in self._jobs if storage.fills(job, node)]
+        filling = [(node, job) for node in storage.data for job in self._readiness.jobs if storage.fills(job, node)]
         for node, job in filling:
             self._start_order.wait_for_job(node, job)
         return {job for _, job in filling}
@@ -366,8 +362,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
         await gather_all(map(self._write_files, self.nodes))
         await self._call_compose("up", "--no-start")
-        created = await self._engine.call("list the services", partial(calls.list_services, run=self._run_name))
-        self._helpers = {name: container for name, container in created.items() if name not in self.nodes}
+        await self.containers.discover_helpers(self._run_name)
 
     def _add_view_launchers(self, name: str, service: Model) -> None:
         service["volumes"] += self._viewers.list_launcher_mounts(name)
@@ -423,14 +418,14 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def _start_due_services(self, restart: StartNode) -> str | None:
         """Start the services whose dependencies are met. Return what the others wait for; None if there are none."""
-        states = await self._inspect_services()
-        pending = self._service_of.keys() - self._started
+        states = await self.containers.inspect_started()
+        pending = self._service_of.keys() - self.containers.started
         try:
             waits = {name: self._start_order.find_wait(name, states) for name in sorted(pending)}
         except ServiceExited as error:
             if error.service in self.nodes and await self.restart_exited(self.nodes, restart, is_startup=True):
                 return str(error)
-            raise EnvironmentFailure(f"{error}, which {await self._describe_exit(error.service)}") from None
+            raise EnvironmentFailure(f"{error}, which {await self.containers.describe_exit(error.service)}") from None
 
         waits = {name: wait or self._viewers.find_wait(name, states) for name, wait in waits.items()}
         due = [name for name, wait in waits.items() if wait is None]
@@ -439,7 +434,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         viewed = {node for name in due for node in self._viewers.list_viewed(name)}
         await gather_all(map(self._cover_data, {*nodes, *(viewed - self._covered)}))
         await self._view_monitor.create_directories(due)
-        self._started.update(due)
+        self.containers.started.update(due)
         starts = [self._start_first_time(node) for node in nodes]
         if helpers:
             starts.append(self._start_services(helpers))
@@ -455,15 +450,11 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         If a viewer starts before the node, this happens twice, so that the saved data has what the viewer has written.
         """
         assert self._storage is not None
-        await self._data.fill(node, self._find_container(node))
+        await self._data.fill(node, self.containers.find(node))
         await self._layers.install(is_for_image=True, targets={node: self._storage.data[node]}, as_init=True)
         if views := self._viewers.describe_for_agent(node):
             await self._call_agent(node, "install_views", views=views)
         self._covered.add(node)
-
-    async def _run_beside(self, node: Node, command: Sequence[str]) -> str:
-        run = partial(calls.run_in_container, command=command)
-        return await self._call_container(f"reach the data of {node}", self._agent_container(node), run)
 
     async def _start_first_time(self, node: Node) -> None:
         await self._run_setup_commands(node)
@@ -486,18 +477,18 @@ class ComposeEnvironment(PodEnvironment, Deployment):
     async def restart_exited(self, nodes: Collection[Node], restart: StartNode, is_startup: bool = False) -> bool:
         """Apply the nodes' restart policies, with delays that grow as the engine's do."""
         is_restarting = False
-        started = [node for node in nodes if node in self._started]
+        started = [node for node in nodes if node in self.containers.started]
         for node in started:
-            state = await self._inspect(node)
+            state = await self.containers.inspect(node)
             count, due_ns = self._restarts.get(node, (0, 0))
-            is_held_down = self._find_container(node) in self._known_stopped
+            is_held_down = self.containers.find(node) in self._known_stopped
             if is_held_down or count == _MAX_RESTARTS or not is_restarted(self._templates[node], state):
                 continue
             is_restarting = True
             if self.now_ns() < due_ns:
                 continue
 
-            self.say(f"restarting {node}, which {await self._describe_exit(node)}")
+            self.say(f"restarting {node}, which {await self.containers.describe_exit(node)}")
             await restart(node)
             delay_ns = _FIRST_RESTART_NS * 2**count
             self._restarts[node] = count + 1, self.now_ns() + delay_ns
@@ -510,95 +501,10 @@ class ComposeEnvironment(PodEnvironment, Deployment):
     async def continue_startup(self, restart: StartNode) -> str | None:
         """Start the helpers that have waited for nodes, and wait for all health checks, jobs and ports."""
         dependency = await self._start_due_services(restart)
-        states = await self._inspect_services()
-        for name, state in states.items():
-            if state.exit_code is not None and name in self._helpers and name not in self._exited_helpers:
-                await self._note_exit(name, state.exit_code)
-        if self._system.jobs is None:
-            for job in list(self._jobs):
-                if activity := await self._find_lasting_activity(job):
-                    self._jobs.remove(job)
-                    self.say(f"the helper {job} {activity}, so it is no job")
-
-        for name, state in states.items():
-            is_starting = state.is_healthy is False and state.exit_code is None
-            if is_starting and name not in self._jobs:
-                return describe_unhealthy(name, state)
-        if dependency:
-            return dependency
-        if self._jobs:
-            if self._awaited_job != self._jobs[0]:
-                self._awaited_job = self._jobs[0]
-                self.say(f"waiting for the job {self._awaited_job}")
-            return f"the job {self._awaited_job} has not finished"
-
-        healthy = [node for node in self.nodes if states[node].is_healthy]
-        port_problems = await gather_all(map(self._check_port, healthy))
-        return next(filter(None, port_problems), None)
-
-    async def _find_lasting_activity(self, helper: str) -> Activity | None:
-        if helper not in self._started:
-            return None
-        return await self._lasting.look_at(helper, self._helpers[helper], self._agent_container(self.nodes[0]))
-
-    async def _note_exit(self, helper: str, code: int) -> None:
-        """Record that a helper has exited during the startup. Raises an error if the run cannot continue after that."""
-        if helper == self._client_service:
-            hint = "keep it running, as with `command: [sleep, infinity]`"
-            raise UsageError(f"the client's service {helper} {await self._describe_exit(helper)}; {hint}")
-        if code and helper in self._jobs and self._system.jobs:
-            raise EnvironmentFailure(f"the job {helper} {await self._describe_exit(helper)}")
-        if code:
-            await self._warn_of_exit(helper)
-        self._exited_helpers.add(helper)
-        self._jobs = [job for job in self._jobs if job != helper]
-
-    async def _warn_of_exit(self, helper: str) -> None:
-        self.warnings.add(f"service {helper}", f"the service {helper} {await self._describe_exit(helper)}")
+        return await self._readiness.find_wait(dependency)
 
     def abandon_jobs(self) -> bool:
-        if self._system.jobs:  # the user has listed them, so they must finish
-            return False
-        guessed = [job for job in self._jobs if job in self._started]
-        for job in guessed:
-            self._jobs.remove(job)
-            advice = "to spare runs this wait, add the line `jobs` that `splitbrain try` prints"
-            self.warnings.add(f"service {job}", f"{job} is still running, so it may be no job; {advice}")
-        return bool(guessed)
-
-    async def _check_port(self, node: Node) -> str | None:
-        """Describe a healthy node that listens only on other ports. Raises `UsageError` if it keeps doing so."""
-        since_ns = self._unheard_since_ns.setdefault(node, self.now_ns())
-        if since_ns is None:
-            return None
-        elsewhere = (await self.find_port_use(node)).elsewhere
-        if not elsewhere:
-            self._unheard_since_ns[node] = None
-            return None
-
-        problem = f"{node} is healthy, but listens on {', '.join(elsewhere)}, not on port {self._locations[node].port}"
-        if self.now_ns() - since_ns > _PATIENCE_FOR_PORT * self._system.startup_timeout_s * 1e9:
-            hint = f"correct `port`, for each service if they differ: {{{self._service_of[node]}: PORT}}"
-            raise UsageError(f"{problem}; {hint}; if it opens that later, raise {describe_setting('startup_timeout')}")
-        return problem
-
-    def _find_container(self, service: str) -> str:
-        return self._current[service][NO_ROLE] if service in self.nodes else self._helpers[service]
-
-    async def _inspect(self, service: str) -> ServiceState:
-        return await self._call_container(f"look at {service}", self._find_container(service), calls.inspect_service)
-
-    async def _inspect_services(self) -> dict[str, ServiceState]:
-        """Return the states of the started services."""
-        started = [name for name in (*self.nodes, *self._helpers) if name in self._started]
-        return await self.on_all(started, self._inspect)
-
-    async def _describe_exit(self, service: str) -> str:
-        read = partial(containers.last_log_lines, names=[self._find_container(service)], count=1)
-        lines = await self._engine.call(f"read the log of {service}", read, ENGINE_DEADLINE_S)
-        printed = "".join(f", and last printed: {short(line, 300)}" for line in lines)
-        state = await self._inspect(service)
-        return f"exited with status {state.exit_code}{printed}"
+        return self._readiness.abandon_jobs()
 
     # -- during the run
 
@@ -607,7 +513,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return bool(self._storage and self._storage.copies)
 
     async def is_healthy(self, node: Node) -> bool | None:
-        return (await self._inspect(node)).is_healthy
+        return (await self.containers.inspect(node)).is_healthy
 
     async def find_port_use(self, node: Node) -> PortUse:
         use = await super().find_port_use(node)
@@ -617,7 +523,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return PortUse((), msgspec.convert(endpoints, tuple[str, ...]))
 
     def list_helpers(self) -> tuple[str, ...]:
-        running = self._helpers.keys() - self._exited_helpers
+        running = self.containers.helpers.keys() - self._readiness.exited_helpers
         return tuple(name for name in self._dependencies.list_separable() if name in running)
 
     async def cut_helpers(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
@@ -635,10 +541,6 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def _list_non_clients(self) -> list[str]:
         return [*await super()._list_non_clients(), *await self._dependencies.find_unused_by_clients()]
-
-    async def _list_neighbours(self, service: str) -> list[str]:
-        read = partial(calls.list_neighbours, agent=self._agent_container(self.nodes[0]))
-        return await self._call_container(f"look at the network of {service}", self._find_container(service), read)
 
     async def observe(self, node: Node) -> NodeObservation:
         """Do not count the dropped packets of unrelated helpers. Those of a metrics scraper prove nothing."""
@@ -678,8 +580,10 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         doubts = []
         if self._address_doubt is not None:
             doubts.append(Doubt(self._address_doubt, reaches_nodes=True))
-        if self._started.issuperset(self.nodes):
-            doubts += await self._view_monitor.list_doubts(lasting=self._started - self._exited_helpers)
+        if self.containers.started.issuperset(self.nodes):
+            doubts += await self._view_monitor.list_doubts(
+                lasting=self.containers.started - self._readiness.exited_helpers
+            )
         return doubts
 
     async def find_obstacles(self) -> Mapping[str, str]:
@@ -690,23 +594,16 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
         """Warn of helpers that have failed. One that may be needed is an obstacle, unless clients were served since."""
-        states = await self._inspect_services()
-        failed = [name for name, state in states.items() if name in self._helpers and state.exit_code]
+        states = await self.containers.inspect_started()
+        failed = [name for name, state in states.items() if name in self.containers.helpers and state.exit_code]
         for name in failed:
-            await self._warn_of_exit(name)
+            await self.containers.warn_of_exit(name)
         for name in failed:
             exit_ns = states[name].exit_ns - self.origin.wall_ns
             if exit_ns > served_ns and await self._dependencies.may_be_needed(name):
-                return Obstacle(f"the helper service {name} {await self._describe_exit(name)}", exit_ns)
+                return Obstacle(f"the helper service {name} {await self.containers.describe_exit(name)}", exit_ns)
         return await super().find_recovery_obstacle(served_ns)
 
     async def fetch(self, directory: Path) -> None:
         await super().fetch(directory)
-        for name, container in self._helpers.items():
-            target = directory / HELPER_LOGS / f"{name}.log"
-            save = partial(containers.save_log, names=[container], target=target, since=1, kept_patterns=())
-            try:
-                target.parent.mkdir(exist_ok=True)
-                await self._engine.call(f"read the log of {name}", save, ENGINE_DEADLINE_S)
-            except (EnvironmentFailure, OSError) as error:
-                self.warnings.add(EVIDENCE, f"{name}: no log: {error}")
+        await self.containers.save_helper_logs(directory)

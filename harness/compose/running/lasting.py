@@ -10,6 +10,7 @@ from functools import partial
 from splitbrain.harness.compose.model.jobs import has_job_word, is_endless_loop, is_idle
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.running import calls, sockets
+from splitbrain.harness.compose.running.containers import ServiceContainers
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.errors import EnvironmentFailure
 
@@ -28,25 +29,34 @@ class Activity(StrEnum):
 
 
 class LastingHelpers:
-    """Looks at helpers from time to time. `found` has those that were doing the same lasting thing twice in a row."""
+    """A periodic look at the helpers. `found` has each helper that did the same lasting thing twice in a row."""
 
-    def __init__(self, engine: DockerEngine, services: Mapping[str, Model], now_ns: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        engine: DockerEngine,
+        containers: ServiceContainers,
+        services: Mapping[str, Model],
+        now_ns: Callable[[], int],
+    ) -> None:
         self.found: dict[str, Activity] = {}
         self._engine = engine
+        self._containers = containers
         self._services = services
         self._now_ns = now_ns
         self._due_ns: dict[str, int] = {}
         self._last_seen: dict[str, Activity | None] = {}
         self._seen_working: set[str] = set()
 
-    async def look_at(self, helper: str, container: str, agent: str) -> Activity | None:
-        """Return what the helper does for ever; None if it may still finish. `agent` is any agent's container."""
+    async def look_at(self, helper: str) -> Activity | None:
+        """Return what the helper does for ever; None if it may still finish."""
+        if helper not in self._containers.started:
+            return None
         due_ns = self._due_ns.setdefault(helper, self._now_ns() + _INTERVAL_NS)
         if helper in self.found or self._now_ns() < due_ns:
             return self.found.get(helper)
 
         try:
-            activity = await self._find_activity(helper, container, agent)
+            activity = await self._find_activity(helper)
         except EnvironmentFailure:  # it has just exited, or is being restarted
             activity = None
         if activity is None:
@@ -61,8 +71,9 @@ class LastingHelpers:
         """Return whether the helper behaved like `create-cluster && sleep infinity`."""
         return self.found.get(helper) is Activity.IDLE and helper in self._seen_working
 
-    async def _find_activity(self, helper: str, container: str, agent: str) -> Activity | None:
+    async def _find_activity(self, helper: str) -> Activity | None:
         service = self._services[helper]
+        container = self._containers.find(helper)
         list_commands = partial(calls.list_commands, name=container)
         commands = await self._engine.call(f"list the processes of {helper}", list_commands)
         has_input = bool(service.get("tty") or service.get("stdin_open"))
@@ -72,6 +83,7 @@ class LastingHelpers:
         # A job may serve metrics while it works. In the network of another service, the sockets may be that one's.
         if has_job_word(helper) or "network_mode" in service:
             return None
+        agent = self._containers.any_agent
         read = partial(calls.run_in_network, name=container, agent=agent, command=sockets.READ_SOCKETS)
         table = await self._engine.call(f"list the sockets of {helper}", read)
         if any(not socket.address.is_loopback for socket in sockets.parse_sockets(table)):

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from splitbrain.harness.agent.layers import DISK
 from splitbrain.harness.compose.model.mounts import Storage
-from splitbrain.harness.compose.model.startup import ServiceState
 from splitbrain.harness.compose.model.views import View
+from splitbrain.harness.compose.running.containers import ServiceContainers
 from splitbrain.harness.compose.running.data import FILLED
 from splitbrain.harness.compose.running.helpers import HelperDependencies
 from splitbrain.harness.compose.running.viewers import Viewers
@@ -23,15 +23,13 @@ from splitbrain.harness.errors import EnvironmentFailure
 
 @dataclass
 class ViewMonitor:
-    """Makes the calls to the agents and the engine that `Viewers` needs."""
+    """The link between `Viewers` and the running project. It asks the agents and the engine."""
 
     viewers: Viewers
     storage: Storage
     dependencies: HelperDependencies
     call_agent: AgentCall
-    run_beside: Callable[[Node, Sequence[str]], Awaitable[str]]
-    """Returns the output of a command in the container of a node's agent."""
-    inspect_services: Callable[[], Awaitable[Mapping[str, ServiceState]]]
+    containers: ServiceContainers
 
     async def create_directories(self, services: Collection[str]) -> None:
         """Create the subdirectories that these services mount. The engine would let only root write to them."""
@@ -64,7 +62,7 @@ class ViewMonitor:
         return doubts
 
     async def _assess(self, view: View, problem: str, lasting: Collection[str]) -> Doubt | None:
-        """Return a doubt if what the viewer saw may have reached a client. What a mere auditor sees does not."""
+        """Return a doubt if what the viewer saw may have reached a client. A viewer may also keep it to itself."""
         if view.is_file and not await self._run_script(view, f'[ ! -e "$0" ] || find "$0" -newer {FILLED}'):
             return None  # the node has not written it, so it is rather a certificate or a setting
         nodes = self.dependencies.nodes
@@ -90,8 +88,8 @@ class ViewMonitor:
     async def _run_script(self, view: View, script: str) -> str:
         """Return the output of a shell script beside the node. Its `$0` is the path that the view should show."""
         path = f"{VOLUME}/{view.node}/data/{view.locate(self.storage)}"
-        return await self.run_beside(view.node, ["sh", "-c", script, path])
+        return await self.containers.run_beside(view.node, ["sh", "-c", script, path], f"reach the data of {view.node}")
 
     async def _list_running(self) -> list[str]:
-        states = await self.inspect_services()
+        states = await self.containers.inspect_started()
         return [name for name, state in states.items() if state.exit_code is None]
