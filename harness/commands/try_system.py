@@ -96,7 +96,7 @@ def try_command(
     )
     obstacle = _find_client_obstacle(system_class, options["client"])
     test = define(test_options, seed=1, given=given.keys() & {"nodes"}, say=terminal.say, asks_client=not obstacle)
-    require_possible(test, is_survey=bool(test.fixed_nodes))
+    require_possible(test, is_compose_smoke_test=bool(test.fixed_nodes))
     clean_up_dead_runs(terminal)
     enter_namespace(environment)
     ignore_proxies()
@@ -165,15 +165,17 @@ def _run_in_scratch_directory(
         terminal.say(f"{system_class.name}.{name} means nothing to splitbrain; did you mean `{meant}`?")
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
-        environment = create_environment(test, adapter, directory.path, terminal.say, bool(test.fixed_nodes))
+        environment = create_environment(
+            test, adapter, directory.path, terminal.say, is_compose_smoke_test=bool(test.fixed_nodes)
+        )
         logs = [Path(node, Path(log).name) for node in test.nodes for log in (*adapter.logs, CLIENT_LOG)]
         files = [*logs, Path(HISTORY)]
-        survey = None
+        project_steps = None
         if test.fixed_nodes:
-            from splitbrain.harness.smoke_test.project import Survey
+            from splitbrain.harness.smoke_test.project import ProjectSteps
 
-            survey = Survey(environment, adapter, client_obstacle)
-        steps = survey.list_steps() if survey else STEPS
+            project_steps = ProjectSteps(environment, adapter, client_obstacle)
+        steps = project_steps.list_steps() if project_steps else STEPS
         try:
             findings = run_smoke_test(test, environment, adapter, directory, on_result, steps)
         except EnvironmentFailure:
@@ -182,7 +184,7 @@ def _run_in_scratch_directory(
             raise
         has_failed = _choose_exit_code(findings) == INVALID
         kept = _keep_files(directory.path, files) if has_failed else {}
-        return _Outcome(findings, kept, survey.complete_section() if survey else None)
+        return _Outcome(findings, kept, project_steps.complete_section() if project_steps else None)
 
 
 def _find_misspelled_names(system: type[System]) -> dict[str, str]:

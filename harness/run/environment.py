@@ -82,28 +82,28 @@ def needs_data(test: Test, layers: frozenset[str]) -> bool:
 
 
 def create_environment(
-    test: Test, system: System, directory: Path, say: Callable[[str], None], is_survey: bool = False
+    test: Test, system: System, directory: Path, say: Callable[[str], None], is_compose_smoke_test: bool = False
 ) -> Environment:
     """Return a new environment for one run of the test. Raises `UsageError` if the system cannot run there.
 
-    `is_survey` is for the smoke test of a Compose project, which sees into containers only beside the disk layer.
+    The smoke test of a Compose project accepts an incomplete section. It gets the disk layer, without which it cannot
+    see into containers.
     """
     # Without disk faults, a separate small disk would only risk running full.
-    layers = choose_layers(test, system, wants_disk_layer=is_survey)
+    layers = choose_layers(test, system, wants_disk_layer=is_compose_smoke_test)
     disk_megabytes = None if Capability.DISK in system.lacks or "disk" in layers else test.disk_megabytes
     _require_environment(test)
-    if not is_survey:
+    if not is_compose_smoke_test:
         _require_complete_section(test)
     if test.environment == "docker":
-        from splitbrain.harness.compose.guess.observe import SurveyEnvironment
         from splitbrain.harness.compose.running.environment import ComposeEnvironment, Purpose
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
         from splitbrain.harness.environments.docker.system_image import PodEnvironment
 
         create: Callable[..., Environment] = PodEnvironment if system.image else DockerEnvironment
         if test.fixed_nodes:
-            purpose = Purpose(needs_data(test, layers), is_survey, partial(_require_faults, test, system))
-            create = partial(SurveyEnvironment if is_survey else ComposeEnvironment, purpose=purpose)
+            purpose = Purpose(needs_data(test, layers), is_compose_smoke_test, partial(_require_faults, test, system))
+            create = partial(ComposeEnvironment, purpose=purpose)
         return create(
             test.nodes,
             say,
@@ -146,10 +146,10 @@ def _require_faults(
         raise UsageError(f"{test.disk_layer_request or 'crash points'} are not possible: {obstacles[Capability.DISK]}")
 
 
-def require_possible(test: Test, is_survey: bool = False) -> None:
+def require_possible(test: Test, is_compose_smoke_test: bool = False) -> None:
     """Raise `UsageError` if the system cannot run in the test's environment, or if an SSH file is missing."""
     _require_environment(test)
-    if not is_survey:
+    if not is_compose_smoke_test:
         _require_complete_section(test)
     if is_simulated_program(test.system_class, test.environment):
         _require_simulated_programs(test.system)

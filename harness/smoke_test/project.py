@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.compose.guess.draft import find_section_file
-from splitbrain.harness.compose.guess.observe import Helpers, Ports, SurveyEnvironment
+from splitbrain.harness.compose.guess.observe import Helpers, Ports, ProjectObserver
 from splitbrain.harness.compose.guess.ports import choose_port
+from splitbrain.harness.compose.running.environment import ComposeEnvironment
 from splitbrain.harness.compose.system import ComposeSystem, guess_own_jobs, list_jobs
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.nodes.timeouts import describe_setting
@@ -37,17 +38,18 @@ class Section(NamedTuple):
     has_additions: bool
 
 
-class Survey:
-    """The steps for one project. They write to the environment's `draft`."""
+class ProjectSteps:
+    """The steps of the smoke test for one Compose project. They add what they find to a draft of its section."""
 
     def __init__(self, environment: Environment, system: System, client_obstacle: str | None) -> None:
         """`client_obstacle` says why no client can be tried yet."""
-        assert isinstance(environment, SurveyEnvironment)
+        assert isinstance(environment, ComposeEnvironment)
         assert isinstance(system, ComposeSystem)
         self._environment = environment
         self._system = system
         self._client_obstacle = client_obstacle
-        self._draft = environment.draft
+        self._observer = ProjectObserver(environment, system)
+        self._draft = self._observer.draft
 
     def list_steps(self) -> list[Step]:
         if self._client_obstacle is None:
@@ -83,9 +85,9 @@ class Survey:
         last_state = None
         mentioned = None
         while True:
-            problem = await environment.start_services(fixture.cluster.start)
-            ports = await environment.observe_ports()
-            helpers = await environment.observe_helpers()
+            problem = await self._observer.start_services(fixture.cluster.start)
+            ports = await self._observer.observe_ports()
+            helpers = await self._observer.observe_helpers()
             elapsed_s = (environment.now_ns() - began_ns) / 1e9
             state = (problem is None, ports, helpers.finished)
             if state != last_state:
@@ -136,7 +138,7 @@ class Survey:
         return port if isinstance(port, int) else port[service]
 
     async def _find_port(self, _: Fixture) -> str:
-        ports = await self._environment.observe_ports()
+        ports = await self._observer.observe_ports()
         later = f"if it opens its port later, raise {describe_setting('startup_timeout')}"
         for service, own in ports.items():
             stated = self._get_stated_port(service)
@@ -170,18 +172,18 @@ class Survey:
         """Wait for the helpers that may be jobs, although the cluster has formed without them."""
         environment = self._environment
         deadline_ns = fixture.ready_ns + int(self._system.startup_timeout_s * 1e9)
-        helpers = await environment.observe_helpers()
+        helpers = await self._observer.observe_helpers()
         # The start has waited for the guessed jobs, unless the section lists its own.
         guessed = set(guess_own_jobs(type(self._system)))
         awaited = set(helpers.undecided) - guessed if self._system.jobs is None else guessed
         while awaited.intersection(helpers.undecided) and environment.now_ns() < deadline_ns:
             await environment.sleep(_POLL_S)
-            helpers = await environment.observe_helpers()
+            helpers = await self._observer.observe_helpers()
         self._add_jobs(helpers)
         return _describe_helpers(helpers)
 
     async def _find_jobs(self, _: Fixture) -> str:
-        helpers = await self._environment.observe_helpers()
+        helpers = await self._observer.observe_helpers()
         self._add_jobs(helpers)
         adapter = type(self._system)
         for name in (*list_jobs(adapter), *guess_own_jobs(adapter)):
@@ -223,10 +225,10 @@ class Survey:
         for node in environment.nodes:
             await nodes.expose_stray_files(fixture, node)
         stray = await environment.on_all(environment.nodes, search.list_files)
-        if not any(stray.values()) and not environment.has_volume_everywhere:
+        if not any(stray.values()) and not self._observer.has_volume_everywhere:
             return await self._find_data(fixture)  # the client may be a skeleton that stores nothing yet
         await self._require_no_distortion()
-        if advice := await environment.complete_data(stray):
+        if advice := await self._observer.complete_data(stray):
             raise StepFailed(advice.sentence)
         return _NO_STRAY_DATA
 
@@ -237,7 +239,7 @@ class Survey:
     async def _find_data(self, fixture: Fixture) -> str:
         nodes.require_search(fixture)
         await self._require_no_distortion()
-        advice = await self._environment.complete_data()
+        advice = await self._observer.complete_data()
         if advice is None:
             return _NO_STRAY_DATA
         if advice.is_problem:

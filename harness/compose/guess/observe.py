@@ -1,9 +1,9 @@
-"""The environment of `splitbrain try` for a Compose project. It also observes what the section has to state."""
+"""Observe a running project, to find what its section has to state: the ports, the jobs and the data."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from splitbrain.harness.compose.guess import written
 from splitbrain.harness.compose.guess.data_advice import DataAdvice, advise_on_missing_volume, advise_on_stray_files
@@ -14,6 +14,7 @@ from splitbrain.harness.compose.model.startup import describe_unhealthy
 from splitbrain.harness.compose.running.data import OWN_VOLUME_HINT
 from splitbrain.harness.compose.running.environment import ComposeEnvironment
 from splitbrain.harness.compose.running.sockets import READ_SOCKETS, Socket, parse_sockets
+from splitbrain.harness.compose.system import ComposeSystem
 from splitbrain.harness.environments.base import Node, StartNode
 from splitbrain.harness.environments.stray_data import WrittenFiles
 from splitbrain.harness.errors import UsageError
@@ -29,11 +30,11 @@ class Ports(NamedTuple):
     """The ports of a service in `nodes`."""
 
     reachable: list[int]
-    """Those at which clients reach all of its replicas, beginning with the most likely one."""
+    """The ports at which clients reach all of its replicas, beginning with the most likely one."""
     unreachable: list[str]
     """Its other listeners, such as `127.0.0.1:7000`."""
     expected: list[int]
-    """Those that are still closed, although the file or the image suggests that they will open."""
+    """The ports that are still closed, although the file or the image suggests that they will open."""
 
 
 class Helpers(NamedTuple):
@@ -44,27 +45,29 @@ class Helpers(NamedTuple):
     """How each has exited."""
     lasting: list[str]
     idle_after_work: list[str]
-    """Some of the lasting ones."""
+    """The lasting helpers that worked before they became idle."""
     undecided: list[str]
 
 
-class SurveyEnvironment(ComposeEnvironment):
-    """Its own methods need neither the nodes' ports nor a client."""
+class ProjectObserver:
+    """An observer of the project that an environment has set up. It needs neither the nodes' ports nor a client."""
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # for the base classes
-        super().__init__(*arguments, **options)
+    def __init__(self, environment: ComposeEnvironment, system: ComposeSystem) -> None:
         self.draft = Draft()
         """What the smoke test has found that the section lacks."""
+        self._environment = environment
+        self._containers = environment.containers
+        self._system = system
         self._dual_stack_ports: set[tuple[Node, int]] = set()
 
     async def start_services(self, restart: StartNode) -> str | None:
         """Start what is due, and return what is not ready. Raises `UsageError` if a node has exited for good."""
-        dependency = await self._start_due_services(restart)
-        states = await self.containers.inspect_started()
-        exited = [node for node in self.nodes if states[node].exit_code is not None]
+        dependency = await self._environment.start_due_services(restart)
+        states = await self._containers.inspect_started()
+        exited = [node for node in self._environment.nodes if states[node].exit_code is not None]
         if exited:
-            problem = f"{exited[0]} {await self.containers.describe_exit(exited[0])}"
-            if not await self.restart_exited(exited, restart, is_startup=True):
+            problem = f"{exited[0]} {await self._containers.describe_exit(exited[0])}"
+            if not await self._environment.restart_exited(exited, restart, is_startup=True):
                 raise UsageError(problem)
             return problem
         for name, state in states.items():
@@ -76,19 +79,20 @@ class SurveyEnvironment(ComposeEnvironment):
 
     async def observe_ports(self) -> dict[str, Ports]:
         """Return the ports of each service in `nodes`."""
-        sockets = await self.on_all(self.nodes, self._list_sockets)
-        services = self._project.services
+        sockets = await self._environment.on_all(self._environment.nodes, self._list_sockets)
+        assert self._system.project is not None
+        services = self._system.project.services
         # Often only one node publishes the port that all of them have.
         in_file = [port for service in self._system.nodes for port in list_declared(services[service])]
 
         ports = {}
         for service in self._system.nodes:
-            replicas = self._replicas[service]
+            replicas = self._environment.replicas[service]
             of_replicas = [await self._select_reachable(node, sockets[node]) for node in replicas]
             reachable = set.intersection(*of_replicas)
             unreachable = sorted(str(socket) for socket in sockets[replicas[0]] if socket.port not in of_replicas[0])
 
-            image = self._image_details[self._image(replicas[0])]
+            image = self._environment.get_image_details(replicas[0])
             in_image = parse_exposed(image["Config"].get("ExposedPorts") or ())
             own = list_declared(services[service])
             declared = [*own, *in_file, *in_image]
@@ -103,7 +107,7 @@ class SurveyEnvironment(ComposeEnvironment):
 
     async def _select_reachable(self, node: Node, sockets: set[Socket]) -> set[int]:
         """Return the ports that accept connections to the node's IPv4 address."""
-        address = self.location(node).address
+        address = self._environment.location(node).address
         ports = {socket.port for socket in sockets if str(socket.address) in (address, "0.0.0.0")}
         # The table does not show whether a listener on all IPv6 addresses also accepts IPv4.
         for port in {socket.port for socket in sockets if str(socket.address) == "::"} - ports:
@@ -116,50 +120,50 @@ class SurveyEnvironment(ComposeEnvironment):
         return ports
 
     async def _run_in_network_of(self, node: Node, command: Sequence[str]) -> str:
-        return await self.containers.run_beside(node, command, f"look at the ports of {node}")
+        return await self._containers.run_beside(node, command, f"look at the ports of {node}")
 
     # -- helpers
 
     async def observe_helpers(self) -> Helpers:
-        states = await self.containers.inspect_started()
+        states = await self._containers.inspect_started()
         helpers = Helpers([], {}, [], [], [])
-        for service, replicas in self._replicas.items():
+        for service, replicas in self._environment.replicas.items():
             if service in self._system.nodes or not replicas:
                 continue
             codes = {name: states[name].exit_code if name in states else None for name in replicas}
             failed = [name for name, code in codes.items() if code]
             if failed:
-                helpers.failed[service] = await self.containers.describe_exit(failed[0])
+                helpers.failed[service] = await self._containers.describe_exit(failed[0])
             elif None not in codes.values():
                 helpers.finished.append(service)
             elif await self._is_lasting(replicas[0]):
                 helpers.lasting.append(service)
-                if self._lasting.is_idle_after_work(replicas[0]):
+                if self._environment.lasting.is_idle_after_work(replicas[0]):
                     helpers.idle_after_work.append(service)
             else:
                 helpers.undecided.append(service)
         return helpers
 
     async def _is_lasting(self, helper: str) -> bool:
-        if helper == self._client_service or never_finishes(self._original["services"][helper]):
+        if helper == self._environment.client_service or never_finishes(self._environment.services[helper]):
             return True
-        return await self._lasting.look_at(helper) is not None
+        return await self._environment.lasting.look_at(helper) is not None
 
     # -- data
 
     @property
     def has_volume_everywhere(self) -> bool:
-        return self._data.find_obstacle() is None
+        return self._environment.data.find_obstacle() is None
 
     async def complete_data(self, stray: Mapping[Node, Sequence[str]] | None = None) -> DataAdvice | None:
-        """Add to the draft what disk faults need to reach these files, or else those that seem to be data."""
-        storage = self._storage
+        """Add to the draft what disk faults need to reach these files, or else the files that seem to be data."""
+        storage = self._environment.storage
         assert storage is not None
-        seen = await self.on_all(self.nodes, self._list_written)
+        seen = await self._environment.on_all(self._environment.nodes, self._list_written)
         empty: dict[Node, list[str]] = {}
         if stray is None:
-            stray = {node: written.select_data(node, seen[node], storage) for node in self.nodes}
-            empty = {node: written.select_directories(node, seen[node], storage) for node in self.nodes}
+            stray = {node: written.select_data(node, seen[node], storage) for node in self._environment.nodes}
+            empty = {node: written.select_directories(node, seen[node], storage) for node in self._environment.nodes}
 
         opened = {node: files.open for node, files in seen.items()}
         if file := written.find_common_file(stray, opened, storage):
@@ -177,17 +181,17 @@ class SurveyEnvironment(ComposeEnvironment):
 
     async def _advise(self, stray: Mapping[Node, Sequence[str]]) -> DataAdvice | None:
         """Return the advice for the nodes that keep these files outside their volumes; None if none is needed."""
-        storage = self._storage
+        storage = self._environment.storage
         assert storage is not None
         if stray:
-            added = {node: await self.containers.list_added(node) for node in stray}
+            added = {node: await self._containers.list_added(node) for node in stray}
             return advise_on_stray_files(stray, added, storage)
-        if bare_node := self._data.find_node_without_data():
+        if bare_node := self._environment.data.find_node_without_data():
             return advise_on_missing_volume(bare_node, storage)
         return None
 
     async def _list_written(self, node: Node) -> WrittenFiles:
-        assert self.stray_data is not None
-        named = written.list_named_paths(self._original["services"][node], self._image_details[self._image(node)])
-        added = await self.containers.list_added(node)
-        return await self.stray_data.list_written(node, [*named, *added])
+        assert self._environment.stray_data is not None
+        named = written.list_named_paths(self._environment.services[node], self._environment.get_image_details(node))
+        added = await self._containers.list_added(node)
+        return await self._environment.stray_data.list_written(node, [*named, *added])

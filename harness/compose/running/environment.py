@@ -98,43 +98,47 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         assert system.project is not None
         self._project = system.project
         self.warnings.include(self._project.warnings)
-        self._replicas = name_replicas(self._project.services, system.nodes, len(self.nodes))
-        self._service_of = {name: service for service, names in self._replicas.items() for name in names}
-        self._original = expand_replicas(self._project.model, self._replicas)
-        self._start_order = Dependencies(self._original["services"], self.nodes)
+        self.replicas = name_replicas(self._project.services, system.nodes, len(self.nodes))
+        """The replicas of each service in the file."""
+        self._service_of = {name: service for service, names in self.replicas.items() for name in names}
+        self._original = expand_replicas(self._project.model, self.replicas)
+        self.services: Mapping[str, Model] = self._original["services"]
+        """The service of each replica, before the run has changed it."""
+        self._start_order = Dependencies(self.services, self.nodes)
         self._labels = resources.run_labels(self._run_name)
         self._model: Model = {}
         self._templates: dict[Node, Model] = {}
         """The service of each node, without what differs between its containers."""
         self._image_details: dict[str, Model] = {}
-        self._storage: Storage | None = None
+        self.storage: Storage | None = None
+        """The changed mounts, once the setup has prepared them."""
         self._covered: set[Node] = set()
         self._address_doubt: str | None = None
         self._restarts: dict[Node, tuple[int, int]] = {}
         """How often in a row each node has been restarted after an exit, and when it may be again."""
         self._unstarted: dict[str, str] = {}
         """The service of each node's container that Compose has yet to start, and to give its secrets."""
-        self._client_service = self._choose_client_service()
+        self.client_service = self._choose_client_service()
         self.containers = ServiceContainers(
             self, self._engine, lambda node: self._current[node][NO_ROLE], self._agent_container
         )
-        self._lasting = LastingHelpers(self._engine, self.containers, self._original["services"], self.now_ns)
+        self.lasting = LastingHelpers(self._engine, self.containers, self.services, self.now_ns)
         self._readiness = Readiness(
             environment=self,
             system=system,
             containers=self.containers,
-            lasting=self._lasting,
+            lasting=self.lasting,
             service_of=self._service_of,
-            client_service=self._client_service,
+            client_service=self.client_service,
             jobs=self._list_replicas(list_jobs(type(system))),
             get_port=lambda node: self._locations[node].port,
             find_port_use=self.find_port_use,
         )
         self._dependencies = HelperDependencies(
-            services=self._original["services"],
+            services=self.services,
             nodes=self.nodes,
             reachable=self._list_replicas(system.reachable),
-            client_service=self._client_service,
+            client_service=self.client_service,
             filters=self._filters,
             get_addresses=lambda: self._addresses,
             list_neighbours=self.containers.list_neighbours,
@@ -149,7 +153,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return replicas[0] if replicas else None
 
     def _list_replicas(self, services: Sequence[str]) -> list[str]:
-        return [name for service in services for name in self._replicas.get(service, ())]
+        return [name for service in services for name in self.replicas.get(service, ())]
 
     # -- setup
 
@@ -167,6 +171,10 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         if node in self._upgraded and self._system.upgrade_image:
             return self.images[self._system.upgrade_image]
         return self.images[self._service_of[node]]
+
+    def get_image_details(self, service: str) -> Model:
+        """Return what the engine knows about the image of a node or a helper."""
+        return self._image_details[self._image(service)]
 
     @property
     def _file_subnet(self) -> FileSubnet:
@@ -215,8 +223,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._model = plan.model
         moved = network.map_addresses(self._original, self._used_subnet, self._addresses)
         self._address_doubt = await self._file_subnet.check_moved(moved, is_requested=bool(self._subnet))
-        self._storage = await self._prepare_storage()
-        self._announce([*plan.notices, *self._storage.notices])
+        self.storage = await self._prepare_storage()
+        self._announce([*plan.notices, *self.storage.notices])
         if not self._layers.wanted:  # then the agents do not see the nodes' processes
             self.stray_data = None
 
@@ -228,7 +236,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def _require_faults(self) -> None:
         """Rule out the layers that cannot work. Raises `UsageError` if the user has asked for an impossible fault."""
-        reason = self._data.find_obstacle()
+        reason = self.data.find_obstacle()
         if reason is not None and DISK in self._layers.wanted and not self._purpose.is_smoke_test:
             self._layers.rule_out(DISK, reason)
         await self._layers.rule_out_impossible()
@@ -249,7 +257,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         timeout_s = self._system.startup_timeout_s
         deadline_ns = self.now_ns() + int(timeout_s * 1e9)
         while True:
-            wait = await self._start_due_services(self.start)
+            wait = await self.start_due_services(self.start)
             if not wait or self.containers.started.issuperset(self.nodes):
                 return
             if self.now_ns() > deadline_ns:
@@ -262,7 +270,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         pool = self._system.client_process_pool
         if pool is None:
             return
-        if self._client_service is None:
+        if self.client_service is None:
             self.spawn(watch_published_ports(pool, self._project, self._used_subnet))
             return
 
@@ -271,8 +279,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             engine=self._engine,
             spawn=self.spawn,
             run=self._run_name,
-            service=self._client_service,
-            container=self.containers.helpers[self._client_service],
+            service=self.client_service,
+            container=self.containers.helpers[self.client_service],
             agent=self._agent_container(self.nodes[0]),
             command=pool.command.words,
             locations=locations,
@@ -301,12 +309,12 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         )
         storage.replace_mounts()
 
-        self._data = NodeData(self._engine, self._run_name, storage, agents)
+        self.data = NodeData(self._engine, self._run_name, storage, agents)
         await self._require_faults()  # this decides whether the viewers need launchers
         filling_jobs = self._order_filling_jobs_first(storage)
         self._viewers = Viewers(storage, filling_jobs, DISK in self._layers.wanted, self.warnings)
         self._view_monitor = ViewMonitor(self._viewers, storage, self._dependencies, self._call_agent, self.containers)
-        await self._data.create()
+        await self.data.create()
         copies = f"{resources.VOLUME}/{calls.COPIES}"
         for path, text in edits.items():
             if (copy := storage.locate_copy(path)) is not None:
@@ -331,7 +339,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         renamed = network.map_addresses(self._original, self._used_subnet, self._addresses)
         if not renamed:
             return {}
-        services = self._original["services"].values()
+        services = self.services.values()
         mounted = [path for service in services for path in list_mounted(self._original, service)]
         edits = {}
         for path, text in read_texts(mounted):
@@ -342,7 +350,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     def _list_data_paths(self, service: str) -> set[str]:
         """Return the directories that are known to hold the service's data, even if the file mounts nothing there."""
-        image = self._image_details[self._image(service)]
+        image = self.get_image_details(service)
         paths = list(image["Config"].get("Volumes") or ())
         if service in self.nodes:
             paths += self._system.data
@@ -352,7 +360,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         """Complete the model, and create a container for each service."""
         services = self._model["services"]
         for name in services.keys() - {*self.nodes}:
-            services[name] = describe_service(services[name], self._image_details[self._image(name)], self._labels)
+            services[name] = describe_service(services[name], self.get_image_details(name), self._labels)
             self._add_view_launchers(name, services[name])
         for node in self.nodes:
             self._templates[node] = services[node]
@@ -368,12 +376,12 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         service["volumes"] += self._viewers.list_launcher_mounts(name)
         for launcher in reversed(self._viewers.list_launchers(name)):
             service.setdefault("command", None)
-            prepend_launcher(service, self._image_details[self._image(name)], launcher)
+            prepend_launcher(service, self.get_image_details(name), launcher)
 
     def _define_node(self, node: Node, name: str, suffix: str, command: list[str]) -> str:
         """Add a service with that name to the model, for a new container of the node. Return the container's name."""
         agent = self._agent_container(node)
-        image = self._image_details[self._image(node)]
+        image = self.get_image_details(node)
         variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
         service = describe_service(self._templates[node], image, self._labels)
         service = describe_node(service, image, agent, self._find_launcher(node), command, variables)
@@ -416,7 +424,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     # -- starting services
 
-    async def _start_due_services(self, restart: StartNode) -> str | None:
+    async def start_due_services(self, restart: StartNode) -> str | None:
         """Start the services whose dependencies are met. Return what the others wait for; None if there are none."""
         states = await self.containers.inspect_started()
         pending = self._service_of.keys() - self.containers.started
@@ -449,9 +457,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
         If a viewer starts before the node, this happens twice, so that the saved data has what the viewer has written.
         """
-        assert self._storage is not None
-        await self._data.fill(node, self.containers.find(node))
-        await self._layers.install(is_for_image=True, targets={node: self._storage.data[node]}, as_init=True)
+        assert self.storage is not None
+        await self.data.fill(node, self.containers.find(node))
+        await self._layers.install(is_for_image=True, targets={node: self.storage.data[node]}, as_init=True)
         if views := self._viewers.describe_for_agent(node):
             await self._call_agent(node, "install_views", views=views)
         self._covered.add(node)
@@ -500,7 +508,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def continue_startup(self, restart: StartNode) -> str | None:
         """Start the helpers that have waited for nodes, and wait for all health checks, jobs and ports."""
-        dependency = await self._start_due_services(restart)
+        dependency = await self.start_due_services(restart)
         return await self._readiness.find_wait(dependency)
 
     def abandon_jobs(self) -> bool:
@@ -510,7 +518,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     @property
     def may_have_old_data(self) -> bool:
-        return bool(self._storage and self._storage.copies)
+        return bool(self.storage and self.storage.copies)
 
     async def is_healthy(self, node: Node) -> bool | None:
         return (await self.containers.inspect(node)).is_healthy
@@ -554,11 +562,11 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def clear(self, node: Node) -> int:
         """Delete the node's data, and put back what its volumes held before its first start."""
-        assert self._storage is not None
-        volumes = list(self._storage.data[node].values())  # a viewer's mount would not show a new directory
+        assert self.storage is not None
+        volumes = list(self.storage.data[node].values())  # a viewer's mount would not show a new directory
         async with self._layers.maintenance(node):
             count = msgspec.convert(await self._access_data(node, "clear", kept=volumes), int)
-            await self._data.restore(node)
+            await self.data.restore(node)
         await self._view_monitor.note_wipe(node)
         return count
 
@@ -569,10 +577,10 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return f"{description}; or add the line `data` that `splitbrain try` prints"
 
     async def find_distortion(self) -> str | None:
-        if self._storage is None:
+        if self.storage is None:
             return None
         try:
-            return await self._data.find_sharing()
+            return await self.data.find_sharing()
         except EnvironmentFailure as failure:
             return f"the nodes' data could not be checked: {failure}"
 
@@ -588,7 +596,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def find_obstacles(self) -> Mapping[str, str]:
         obstacles = dict(await super().find_obstacles())
-        if reason := self._data.find_obstacle():
+        if reason := self.data.find_obstacle():
             obstacles[Capability.DATA] = reason
         return obstacles
 

@@ -24,7 +24,7 @@ CLIENT = [sys.executable, str(STORE), "client"]
 COMPOSE = ("--compose", "compose.yml")
 
 
-def survey(directory, *options):
+def try_project(directory, *options):
     """Return the section as a mapping, and the sentence of each step that has failed."""
     done = run(directory, "try", *options, "--json")
     assert done.stdout, done.stderr
@@ -101,7 +101,7 @@ def test_late_ports_slow_jobs_and_empty_directories_are_found(tmp_path):
     node = service(f"mkdir /var/lib/kv; echo up >/opt/kv.log; {unreachable} {late} wait", expose=[7000])
     section = {"nodes": ["a"], "client": ["./not-built"], "version": "${VERSION:-1}"}
     write_project(tmp_path, {"a": node, **list_helpers()}, section, volumes={"shared": {}})
-    completed, failures = survey(tmp_path, *COMPOSE)
+    completed, failures = try_project(tmp_path, *COMPOSE)
     assert (completed, failures) == (section | {"port": 7000, "jobs": ["setup"], "data": ["/var/lib/kv"]}, {})
     assert re.findall(r"\d+", completed.ca.items["port"][2].value) == ["3000"]
 
@@ -123,7 +123,7 @@ def test_what_the_section_cannot_mend_fails_its_step(tmp_path):
     node = service("BIND=127.0.0.1 DATA=/data/p python3 /store.py", ["shared:/data"])
     services = {"a": node, "b": node, "form": service("echo denied; exit 3", depends_on=["a"])}
     write_project(tmp_path, services, {"nodes": ["a", "b"]}, volumes={"shared": {}})
-    section, failures = survey(tmp_path, *COMPOSE, "--startup-timeout", 12)
+    section, failures = try_project(tmp_path, *COMPOSE, "--startup-timeout", 12)
     assert section == {"nodes": ["a", "b"], "jobs": ["form"]}
     assert "127.0.0.1:7000" in failures["port"]
     assert "denied" in failures["jobs"]
