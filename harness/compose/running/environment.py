@@ -23,11 +23,7 @@ from splitbrain.harness.compose.model.files import list_mounted, read_texts
 from splitbrain.harness.compose.model.mounts import Storage
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.model.services import describe_node, describe_service, prepend_launcher
-from splitbrain.harness.compose.model.startup import (
-    Dependencies,
-    ServiceExited,
-    is_restarted,
-)
+from splitbrain.harness.compose.model.startup import Dependencies, ServiceExited, is_restarted
 from splitbrain.harness.compose.running import calls
 from splitbrain.harness.compose.running.clients import ServiceClients
 from splitbrain.harness.compose.running.containers import ServiceContainers
@@ -565,7 +561,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         assert self.storage is not None
         volumes = list(self.storage.data[node].values())  # a viewer's mount would not show a new directory
         async with self._layers.maintenance(node):
-            count = msgspec.convert(await self._access_data(node, "clear", kept=volumes), int)
+            count = await self._data_files.clear(node, kept=volumes)
             await self.data.restore(node)
         await self._view_monitor.note_wipe(node)
         return count

@@ -358,7 +358,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
             await self._engine.call(f"move the agent of {node}", join, _DEADLINE_S)
             self._joined_pids[node] = networking.pid
             await self._filters.reinstall(node, renamed)
-        await self._refresh_addresses()
+        await self._connectivity.refresh_addresses()
         grudge = None
         while grudge is not self._grudge:  # its other addresses may be new, and the nemesis may heal meanwhile
             grudge = self._grudge

@@ -40,6 +40,7 @@ from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker.base import EngineEnvironment
 from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, ContainerCommand, kill_commands
 from splitbrain.harness.environments.log_times import LogTimes, list_other_logs, parse_times
+from splitbrain.harness.environments.real.evidence import align_clock
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
@@ -389,7 +390,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         """Ask the engine, which dates each line. The containers have no supervisor."""
         asked_ns = self.now_ns()
         engine_s = await self._engine.call("ask for the time", containers.read_engine_time)
-        origin_ns = self._align_clock(int(engine_s * 1e9), asked_ns, self.origin.wall_ns)
+        origin_ns = align_clock(self, int(engine_s * 1e9), asked_ns, self.origin.wall_ns)
         read = partial(containers.list_log_times, names=self._log_containers(node), since=self._logs_since)
         marks = await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)
         logs = parse_times("", list_other_logs(self._system.logs), 0).logs

@@ -95,7 +95,7 @@ class LocalEnvironment(AgentEnvironment):
             await gather_all(
                 self._mount_disk(location.data, self._disk_megabytes) for location in self._locations.values()
             )
-        if self._uses_faketime:
+        if self._clocks.uses_faketime:
             await self._mount_disk(_SHARED_MEMORY, _SHARED_MEGABYTES)
         await gather_all(map(self._create_private_tmp, self.nodes))
         await self._connect_agents()

@@ -1,6 +1,7 @@
 """The base class of environments with real nodes, in which an agent beside each node carries out all actions.
 
-The subclasses for `local`, `docker` and `ssh` provide the machines and the channels to their agents.
+The subclasses for `local`, `docker` and `ssh` provide the machines and the channels to their agents. This class
+connects to the agents, and starts and stops the nodes. It passes most other jobs on to the modules beside it.
 """
 
 from __future__ import annotations
@@ -13,28 +14,16 @@ from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
-from itertools import compress
 from pathlib import Path, PurePosixPath
 
 import msgspec
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
-from splitbrain.harness.agent.deadline import choose_bound_s, scale_to_load
-from splitbrain.harness.agent.libfaketime import FILE as FAKETIME_FILE
-from splitbrain.harness.agent.measurements import (
-    HELD,
-    KINDS,
-    NO_ROLE,
-    Listener,
-    ProcessCounts,
-    ProcessExit,
-    ProcessSample,
-)
-from splitbrain.harness.agent.network.addresses import Addresses, is_routable_ipv6
+from splitbrain.harness.agent.deadline import choose_bound_s
+from splitbrain.harness.agent.measurements import HELD, NO_ROLE, Listener, ProcessCounts, ProcessExit, ProcessSample
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.agent.processes.supervisor import KEPT_PATTERNS_FILE, OTHER_LOGS_FILE
-from splitbrain.harness.environments import clock_modes
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
@@ -45,34 +34,31 @@ from splitbrain.harness.environments.base import (
     Node,
     NodeObservation,
     Obstacle,
-    PacketFilter,
     Pair,
     Programs,
     Shutdown,
 )
 from splitbrain.harness.environments.crash_recorder import CrashRecorder, NodeState
-from splitbrain.harness.environments.log_times import LogTimes, list_other_logs, parse_times
+from splitbrain.harness.environments.log_times import LogTimes, list_other_logs
 from splitbrain.harness.environments.points import CrashPoints
+from splitbrain.harness.environments.real.clocks import NodeClocks
+from splitbrain.harness.environments.real.commands import MARGIN_S, execute, require_setup_success
+from splitbrain.harness.environments.real.connectivity import Connectivity
+from splitbrain.harness.environments.real.data import NodeDataFiles
+from splitbrain.harness.environments.real.evidence import read_log_times, read_observation
 from splitbrain.harness.environments.real.filters import NodeFilters
 from splitbrain.harness.environments.real.layers import NodeLayers
-from splitbrain.harness.environments.real.network import AddressBook, connect
+from splitbrain.harness.environments.real.network import connect
 from splitbrain.harness.environments.real.rpc import AgentLink, Channel
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
+from splitbrain.harness.environments.real.subscriptions import Subscriptions
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.environments.real.transfer import FileTransfer
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
-from splitbrain.harness.nodes.location import (
-    SHUTDOWN_TIMEOUT_S,
-    NodeLocation,
-    attach_runner,
-    describe_failure,
-    describe_status,
-    next_member_name,
-)
+from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation, attach_runner, next_member_name
 from splitbrain.harness.nodes.runtime import Connection
-from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.nodes.warnings import EVIDENCE
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import LOG_TIMES, save
@@ -99,29 +85,11 @@ _FIRST_QUEUE = 7000
 
 _FIRST_REPLY_TIMEOUT_S = 60.0
 
-_TRAFFIC_SAMPLE_S = 0.25
-"""How long to watch traffic to find out which nodes communicate."""
-
-_LAST_PACKET_S = 0.1
-"""How long the harness's own requests for a status may keep sending packets, such as a delayed ACK."""
-
-_TRACE_WAIT_S = 0.02
-"""How long an agent waits for a trace event or a log line. Other requests are blocked meanwhile."""
-
 _SHUTDOWN_POLL_S = 0.05
-
-_COMMAND_POLL_S = (0.005, 0.1)
-"""The shortest and the longest time between two requests for the result of a command."""
-
-_COMMAND_MARGIN_S = 90.0
-"""How much longer than its timeout a command may take to report, which includes reconnecting to the agent."""
-
-_PROBE_TIMEOUT_S = 0.05
-_PROBE_POLL_S = 0.005
 
 
 class AgentEnvironment(AsyncioRuntime, Environment, Programs):
-    """Nodes with agents. A subclass fills `_locations` and opens the channels."""
+    """An environment in which each node has an agent. A subclass fills `_locations` and opens the channels."""
 
     attempts = 5
     """How many attempts a request makes to reach an agent before the node's machine counts as lost (as in Jepsen)."""
@@ -146,19 +114,15 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         Environment.__init__(self, nodes, say)
         self._system = system
         self._disk_megabytes = disk_megabytes
-        if clock not in clock_modes.CLOCKS:
-            raise UsageError(f"--clock {clock}: unknown; choose from {', '.join(clock_modes.CLOCKS)}")
-        self._uses_faketime = clock == clock_modes.LIBFAKETIME
-        if self._uses_faketime:
-            self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
-        self._faketime_variables: dict[Node, dict[str, str]] = {}
-        self._shifted_by_faketime: set[Node] = set()
         # Each node has its own stream, because faults reach several nodes concurrently, in any order.
         disk_random = {node: create_random(system, f"disk/{node}") for node in self.nodes}
         self._layers = NodeLayers(self, self._call_agent, layers, clock, system.logs, disk_random)
         if (reason := self.why_no_layers(system.service)) is not None:
             for layer in layers:
                 self._layers.rule_out(layer, reason)
+        self._clocks = NodeClocks(self, self._call_agent, self._layers, self._write_node_file, clock)
+        if self._clocks.uses_faketime:
+            self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
         self.stray_data = StrayDataSearch(
             lambda node, step, arguments: self._call_agent(node, "search_stray_data", method=step, arguments=arguments),
             lambda node: find_configured_paths(system, *self._adapter_arguments(node)),
@@ -173,14 +137,14 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         self._links: dict[Node, AgentLink] = {}
         self._filters = NodeFilters(self.nodes, self._locations, self._call_agent, system)
         self._transfer = FileTransfer(self._call_agent)
-        self._address_book = AddressBook({}, {})
+        self._connectivity = Connectivity(self, self.nodes, self._locations, self._call_agent)
+        self._data_files = NodeDataFiles(self._call_agent, self._layers.spared)
+        self._subscriptions = Subscriptions(self, self.nodes, self._call_agent)
         self._grudge: Grudge = {}
-        self._followed_kinds: list[str] = []
         self._roles: set[str] = set()
         self._upgraded: set[Node] = set()
         if self._find_upgrade_obstacle() is not None:
             self.capabilities = self.capabilities - {Capability.UPGRADE}
-        self._followed_patterns: list[str] = []
 
     @abstractmethod
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
@@ -198,27 +162,16 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         for support in await gather_all(self._call_agent(node, "capabilities") for node in self.nodes):
             assert isinstance(support, dict)
             self.capabilities -= frozenset(Capability(name) for name, possible in support.items() if not possible)
-        await self._refresh_addresses()
-        if self._uses_faketime:
-            await gather_all(self._find_faketime(node) for node in self.nodes)
-
-    async def _refresh_addresses(self) -> None:
-        """Query the current addresses of all nodes. IPv6 addresses can change during a run."""
-        discovered = msgspec.convert(
-            await gather_all(self._call_agent(node, "addresses") for node in self.nodes), list[Addresses]
-        )
-        primary = {node: location.address for node, location in self._locations.items()}
-        self._address_book = AddressBook(primary, dict(zip(self.nodes, discovered, strict=True)))
-
-    async def _find_faketime(self, node: Node) -> None:
-        """Store the variables that enable libfaketime on the node. Raises `UsageError` if it is not installed there."""
-        variables = await self._call_agent(node, "faketime")
-        if variables is None:
-            raise UsageError(f"--clock libfaketime: not found on {node}: install the package libfaketime there")
-        self._faketime_variables[node] = msgspec.convert(variables, dict[str, str])
+        await self._connectivity.refresh_addresses()
+        await self._clocks.prepare()
 
     async def find_obstacles(self) -> Mapping[str, str]:
-        obstacles = {**await self._find_partition_obstacle(), **await self._find_clock_obstacle()}
+        obstacles: dict[str, str] = {}
+        await self._connectivity.refresh_addresses()
+        if Capability.PARTITION in self.capabilities and (reason := await self._connectivity.find_ipv6_leak()):
+            obstacles[Capability.PARTITION] = reason
+        if reason := await self._clocks.find_obstacle():
+            obstacles[Capability.CLOCK] = reason
         for layer, problem in self._layers.obstacles.items():
             obstacles |= dict.fromkeys(LAYER_CAPABILITIES[layer], problem)
         if (reason := self._find_upgrade_obstacle() or await self._check_upgraded_commands()) is not None:
@@ -254,27 +207,6 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         """Return whether the node is known to lack the program."""
         result = await self._execute(node, ["sh", "-c", 'command -v "$0"', program], "", _FIRST_REPLY_TIMEOUT_S)
         return bool(result.status)
-
-    async def _find_partition_obstacle(self) -> Mapping[str, str]:
-        """Return why partitions would leak, keyed by capability: a node cannot filter its peers' IPv6. Else empty."""
-        await self._refresh_addresses()
-        if Capability.PARTITION not in self.capabilities:
-            return {}
-        for node in self.nodes:
-            peer_addresses = self._address_book.source_addresses(set(self.nodes) - {node})
-            ipv6_address = next(filter(is_routable_ipv6, peer_addresses), None)
-            if ipv6_address is not None and not await self._call_agent(node, "filters_ipv6"):
-                problem = f"a peer of {node} has the IPv6 address {ipv6_address}, but ip6tables does not work on {node}"
-                return {Capability.PARTITION: f"{problem}: install it there, or turn IPv6 off"}
-        return {}
-
-    async def _find_clock_obstacle(self) -> Mapping[str, str]:
-        """Return why libfaketime cannot set some node's clock, keyed by capability. Empty if it can, or is not used."""
-        if not self._uses_faketime:
-            return {}
-        reasons = await self.on_all(self.nodes, lambda node: self._call_agent(node, "clock_obstacle"))
-        problems = [f"{node}: {reason}" for node, reason in reasons.items() if reason]
-        return {Capability.CLOCK: problems[0]} if problems else {}
 
     def _agent_command(self, node: Node) -> list[str]:
         location = self._locations[node]
@@ -330,12 +262,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         """Run the adapter's setup commands in order. Raises `EnvironmentFailure` for the first one that fails."""
         timeout_s = self._system.startup_timeout_s
         for command in read_setup_commands(self._system, *self._adapter_arguments(node)):
-            status, stdout, stderr = await self._run_setup_command(node, command, timeout_s)
-            if status != 0:
-                too_slow = f"did not finish within {timeout_s:g} s ({describe_setting('startup_timeout')})"
-                outcome = too_slow if status is None else describe_status(status)
-                failure = describe_failure(command, outcome, stdout, stderr)
-                raise EnvironmentFailure(f"{node}: the setup command {failure}")
+            result = await self._run_setup_command(node, command, timeout_s)
+            require_setup_success(node, command, result, timeout_s)
 
     async def _run_setup_command(self, node: Node, command: list[str], timeout_s: float) -> CommandResult:
         """Run one setup command, and append its output to the node's log."""
@@ -395,7 +323,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     def _node_variables(self, node: Node) -> dict[str, str]:
         """Return the environment variables that the node's process gets in addition to those of its agent."""
         system_variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
-        return {**system_variables, **self._faketime_variables.get(node, {})}
+        return {**system_variables, **self._clocks.get_variables(node)}
 
     async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
         """See `FaultActions.stop`. The shutdown is polled, because it may take longer than an agent may block."""
@@ -449,7 +377,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
                 "as `command` or `files`: use `setup_commands` or `form`"
             )
         execute = partial(self._execute, node, command, stdin, timeout_s)
-        result = self._call_from_thread(execute, timeout_s + choose_bound_s(_COMMAND_MARGIN_S))
+        result = self._call_from_thread(execute, timeout_s + choose_bound_s(MARGIN_S))
         if result.status is None:
             raise subprocess.TimeoutExpired(command, timeout_s, result.stdout, result.stderr)
         return subprocess.CompletedProcess(command, result.status, result.stdout, result.stderr)
@@ -461,21 +389,9 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         return await self._fault_methods.call(name, method, node, control_from_thread)
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
-        """Run a command on the node, at most once. Polls for the result, so that the agent can serve other requests."""
-        name = secrets.token_hex(8)
+        """Run a command on the node, with the adapter's variables. A subclass may run it in another place."""
         variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
-        await self._call_agent(
-            node, "start_command", name=name, command=command, variables=variables, stdin=stdin, timeout_s=timeout_s
-        )
-        shortest_s, longest_s = _COMMAND_POLL_S
-        began_ns = self.now_ns()
-        while (reply := await self._call_agent(node, "command_result", name=name)) is None:
-            waited_s = (self.now_ns() - began_ns) / 1e9
-            if waited_s > timeout_s + scale_to_load(_COMMAND_MARGIN_S / 2):
-                raise EnvironmentFailure(f"{node}: {command[0]} could not be killed after its timeout")
-            await self.sleep(min(longest_s, shortest_s + waited_s / 10))
-        await self._call_agent(node, "discard_command", name=name)
-        return msgspec.convert(reply, CommandResult)
+        return await execute(self, self._call_agent, node, command, variables, stdin, timeout_s)
 
     # -- network
 
@@ -483,11 +399,11 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         """Drop packets from every address of the grudge's sources. The addresses are queried again first."""
         self._grudge = grudge
         if grudge:
-            await self._refresh_addresses()
-        await self._filters.cut(grudge, self._address_book)
+            await self._connectivity.refresh_addresses()
+        await self._filters.cut(grudge, self._connectivity.addresses)
 
     async def isolate(self, node: Node | None) -> None:
-        await self._filters.isolate(node, self._address_book)
+        await self._filters.isolate(node, self._connectivity.addresses)
 
     async def cut_clients(self, nodes: Iterable[Node]) -> None:
         await self._filters.cut_clients(nodes)
@@ -498,15 +414,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     # -- clocks and disks
 
     async def set_clock(self, node: Node, setting: ClockSetting) -> None:
-        """Pass the setting to the clock layer, or write it to libfaketime's file or the node's own clock file."""
-        if self._layers.has_clock:
-            await self._layers.set_clock(node, setting)
-        elif self._uses_faketime:
-            if setting.offset_ms:
-                self._shifted_by_faketime.add(node)
-            await self._write_node_file(node, FAKETIME_FILE, clock_modes.format_offset(setting))
-        else:
-            await self._write_node_file(node, self._locations[node].clock, json.dumps(asdict(setting)))
+        await self._clocks.set_clock(node, setting, self._locations[node].clock)
 
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
         """Pass the setting to the disk layer, or write it to the node's disk file. `full` fills a dedicated disk."""
@@ -532,11 +440,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         return await self._layers.describe_stray_data()
 
     async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
-        for node in sorted(self._shifted_by_faketime):
-            if await self._call_agent(node, "has_wall_deadline"):
-                cause = "libfaketime does not correct its pending timers"
-                return Obstacle(f"a clock fault may have stalled {node}, because {cause}")
-        reason = await self._layers.find_clock_limitation()
+        reason = await self._clocks.find_limitation()
         return Obstacle(reason) if reason else None
 
     async def find_unused(self) -> Mapping[str, str]:
@@ -548,13 +452,9 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     # -- data and members
 
-    async def _access_data(self, node: Node, method: str, **arguments: object) -> object:
-        request = {"request": secrets.token_hex(8), "method": method, "arguments": arguments}
-        return await self._call_agent(node, "access_data", **request)
-
     async def clear(self, node: Node) -> int:
         async with self._layers.maintenance(node):
-            return msgspec.convert(await self._access_data(node, "clear"), int)
+            return await self._data_files.clear(node)
 
     async def prepare(self, node: Node) -> None:
         async with self._layers.maintenance(node):
@@ -562,16 +462,14 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             await self._run_setup_commands(node)
 
     async def find_files(self, node: Node, kind: str, pattern: str) -> Sequence[str]:
-        names = await self._access_data(node, "find", kind=kind, pattern=pattern, spared=self._layers.spared)
-        return msgspec.convert(names, list[str])
+        return await self._data_files.find(node, kind, pattern)
 
     async def copy_files(self, node: Node, pattern: str) -> None:
-        await self._access_data(node, "save_copies", pattern=pattern)
+        await self._data_files.save_copies(node, pattern)
 
     async def damage_file(self, node: Node, kind: str, pattern: str, seed: int) -> str | None:
         async with self._layers.maintenance(node):
-            arguments = {"kind": kind, "pattern": pattern, "seed": seed, "spared": self._layers.spared}
-            return msgspec.convert(await self._access_data(node, "damage", **arguments), str | None)
+            return await self._data_files.damage(node, kind, pattern, seed)
 
     async def wipe(self, node: Node) -> None:
         await self.clear(node)
@@ -585,90 +483,27 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     # -- evidence
 
     async def observe(self, node: Node) -> NodeObservation:
-        reply = msgspec.convert(await self._call_agent(node, "observe"), _ObserveReply)
-        return replace(reply.to_observation(), member=self.member(node)[0], is_upgraded=node in self._upgraded)
+        observation = await read_observation(self._call_agent, node)
+        return replace(observation, member=self.member(node)[0], is_upgraded=node in self._upgraded)
 
     def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
-        """Spawn a task for each node that polls its agent, until the subscription is replaced or a request fails."""
-        self._followed_kinds = followed = sorted(kinds)
-
-        async def follow_trace(node: Node) -> None:
-            with suppress(EnvironmentFailure):  # the next observation of the node reports it
-                while followed and self._followed_kinds is followed:
-                    records = await self._call_agent(node, "follow", kinds=followed, limit_s=_TRACE_WAIT_S)
-                    for kind, age_ns in msgspec.convert(records, list[tuple[str, int]]):
-                        notify(node, kind, self.now_ns() - age_ns)
-                    await self.sleep(_TRACE_WAIT_S if records else 0)  # leave the agent free for a triggered fault
-
-        for node in self.nodes:
-            self.spawn(follow_trace(node))
+        self._subscriptions.follow_traces(kinds, notify)
 
     def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
-        """Spawn a task for each node that polls its agent, until the subscription is replaced or a request fails."""
-        self._followed_patterns = followed = sorted(patterns)
-
-        async def follow_log(node: Node) -> None:
-            with suppress(EnvironmentFailure):  # the next observation of the node reports it
-                while followed and self._followed_patterns is followed:
-                    matches = await self._call_agent(node, "follow_log", patterns=followed, limit_s=_TRACE_WAIT_S)
-                    for pattern, line in msgspec.convert(matches, dict[str, str]).items():
-                        notify(node, pattern, line)
-                    await self.sleep(_TRACE_WAIT_S if matches else 0)  # leave the agent free for a triggered fault
-
-        for node in self.nodes:
-            self.spawn(follow_log(node))
+        self._subscriptions.follow_logs(patterns, notify)
 
     async def probe_links(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
-        """Send probes, and return the pairs for which one arrives within `_PROBE_TIMEOUT_S`."""
-        expected = frozenset(pairs)
-        token = secrets.token_hex(8)
-        targets: dict[Node, list[tuple[str, int]]] = {}
-        for source, destination in sorted(expected):
-            port = self._locations[destination].probe_port
-            targets.setdefault(source, []).extend(
-                (address, port) for address in self._address_book.probe_addresses(destination)
-            )
-        await gather_all(
-            self._call_agent(node, "send", token=token, targets=endpoints) for node, endpoints in targets.items()
-        )
-        deadline_ns = self.now_ns() + int(_PROBE_TIMEOUT_S * 1e9)
-        while True:
-            arrived = await self._collect_probes(token, expected)
-            if arrived == expected or self.now_ns() >= deadline_ns:
-                return arrived
-            await self.sleep(_PROBE_POLL_S)
+        return await self._connectivity.probe_links(pairs)
 
     async def find_active_links(self) -> frozenset[Pair]:
-        await self._refresh_addresses()
-        return await self._query_incoming_links(
-            self.nodes, "senders", sources=self._address_book.source_addresses(self.nodes), seconds=_TRAFFIC_SAMPLE_S
-        )
+        return await self._connectivity.find_active_links()
 
     async def find_nodes_with_clients(self) -> frozenset[Node]:
-        ignored = await self._list_non_clients()
-        await self.sleep(_LAST_PACKET_S)
-        replies = await gather_all(
-            self._call_agent(node, "has_clients", ignored=ignored, port=location.port, seconds=_TRAFFIC_SAMPLE_S)
-            for node, location in self._locations.items()
-        )
-        return frozenset(compress(self._locations, replies))
+        return await self._connectivity.find_nodes_with_clients(await self._list_non_clients())
 
     async def _list_non_clients(self) -> list[str]:
         """Return the addresses whose packets to a node's port are known not to come from a client."""
         return [location.address for location in self._locations.values()]
-
-    async def _collect_probes(self, token: str, expected: frozenset[Pair]) -> frozenset[Pair]:
-        """Return the expected pairs whose probe with this token has arrived."""
-        return expected & await self._query_incoming_links(sorted({node for _, node in expected}), "heard", token=token)
-
-    async def _query_incoming_links(self, nodes: Sequence[Node], verb: str, **arguments: object) -> frozenset[Pair]:
-        """Send each node's agent a request that returns source addresses, and return them as (peer, node) pairs."""
-        replies = await gather_all(self._call_agent(node, verb, **arguments) for node in nodes)
-        return frozenset(
-            (peer, node)
-            for node, addresses in zip(nodes, replies, strict=True)
-            for peer in self._address_book.owners(msgspec.convert(addresses, list[str])) - {node}
-        )
 
     # -- exits, logs and other files
 
@@ -711,15 +546,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             save(directory / node / LOG_TIMES, await self._read_times(node))
 
     async def _read_times(self, node: Node) -> LogTimes:
-        asked_ns = self.now_ns()
-        clock_ns, text = msgspec.convert(await self._call_agent(node, "read_times"), tuple[int, str])
-        origin_ns = self._align_clock(clock_ns, asked_ns, self.origin.monotonic_ns)
-        return parse_times(text, list_other_logs(self._system.logs), origin_ns)
-
-    def _align_clock(self, clock_ns: int, asked_ns: int, own_origin_ns: int) -> int:
-        """Return what a clock that was just read showed at the run's time 0. The result is exact for our own clock."""
-        may_be_own = asked_ns <= clock_ns - own_origin_ns <= self.now_ns()
-        return own_origin_ns if may_be_own else clock_ns - asked_ns
+        """Return when the lines of the node's logs were written. A subclass may have another source."""
+        return await read_log_times(self, self._call_agent, node, self._system.logs)
 
     async def _inspect_node(self, node: Node) -> NodeState:
         is_running = (await self.sample_process(node)).is_running
@@ -736,17 +564,3 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
         """Copy one file. A subclass overrides this for a file that the agent does not have."""
         await self._transfer.download(node, name, target)
-
-
-class _ObserveReply(msgspec.Struct):
-    pid: int | None
-    paused: bool
-    measured: dict[str, list[object]]
-    caught: dict[PacketFilter, int] = {}
-    probes: int = 0
-    roles: dict[str, _ObserveReply] = {}
-
-    def to_observation(self) -> NodeObservation:
-        measured = tuple(msgspec.convert(values, KINDS[name]) for name, values in self.measured.items())
-        roles = {role: reply.to_observation() for role, reply in self.roles.items()}
-        return NodeObservation(self.pid, self.paused, self.caught, self.probes, measured, roles=roles)
