@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.campaign.audit import audit_campaign
+from splitbrain.harness.campaign.completeness import audit_campaign
 from splitbrain.harness.campaign.directory import (
     CAMPAIGN_FILE,
     PRUNED_MARKER,

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.campaign.audit import Audit, audit_campaign, list_absent_shards
+from splitbrain.harness.campaign.completeness import Audit, audit_campaign, list_absent_shards
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, CampaignDirectory, Definition, require_writable
 from splitbrain.harness.campaign.summary import Summary, summarise
 from splitbrain.harness.errors import EnvironmentFailure, UsageError

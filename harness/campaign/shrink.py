@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
-from splitbrain.harness.campaign.audit import audit_campaign
+from splitbrain.harness.campaign.completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory, remove_draft
 from splitbrain.harness.campaign.gate.baseline import Baseline
 from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures

@@ -15,7 +15,7 @@ from splitbrain.harness.errors import INVALID, UNKNOWN, VALID
 from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
-    from splitbrain.harness.campaign.audit import Audit
+    from splitbrain.harness.campaign.completeness import Audit
 
 
 def compare_command(
@@ -28,7 +28,7 @@ def compare_command(
 
     Exits with 1 if there is a new failure, 2 if either campaign is incomplete or has no conclusive run.
     """
-    from splitbrain.harness.campaign.audit import audit_campaign
+    from splitbrain.harness.campaign.completeness import audit_campaign
     from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.campaign.gate.compare import compare_campaigns
     from splitbrain.harness.report.campaign.markdown import render_comparison

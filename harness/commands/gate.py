@@ -145,7 +145,7 @@ class GateRunner:
 
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> GateResult:
         """Audit the campaign, evaluate `gate` on its runs, print any notices, and return the result."""
-        from splitbrain.harness.campaign.audit import audit_campaign
+        from splitbrain.harness.campaign.completeness import audit_campaign
         from splitbrain.harness.campaign.gate.decision import evaluate_gate
 
         records = audit_campaign(campaign)

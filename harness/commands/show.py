@@ -57,7 +57,7 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
     `path` is the directory that `text` names, if any. Raises `UsageError` if there is no such campaign, or if it has
     not ended or has no report.
     """
-    from splitbrain.harness.campaign.audit import audit_campaign
+    from splitbrain.harness.campaign.completeness import audit_campaign
     from splitbrain.harness.campaign.find import find_campaign, list_campaigns
     from splitbrain.harness.campaign.summary import Summary
     from splitbrain.harness.safety import untrusted

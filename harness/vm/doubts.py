@@ -22,7 +22,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.store import CLIENT_LOG, HISTORY
 from splitbrain.harness.stored_runs.logs import list_logs
-from splitbrain.harness.vm.survey import Needs
+from splitbrain.harness.vm.needs import Needs
 
 _NO_INSTRUCTION = "the guest's processor may lack an instruction; build the program for x86-64-v3"
 _NEVER_STARTED = "if this works with --env local, add what the guest lacks to `extra_files`"

@@ -35,7 +35,7 @@ from splitbrain.harness.vm import machine, mailbox
 from splitbrain.harness.vm.contents import Contents
 from splitbrain.harness.vm.doubts import account_for_guest, describe_missing_files
 from splitbrain.harness.vm.image import checksum, ensure_image
-from splitbrain.harness.vm.survey import Needs, normalize, survey
+from splitbrain.harness.vm.needs import Needs, normalize, survey
 
 _REPORT_INTERVAL_S = 10.0
 

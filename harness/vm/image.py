@@ -18,7 +18,7 @@ from splitbrain.harness.vm import machine, mailbox, tools
 from splitbrain.harness.vm.cache import ensure_cached
 from splitbrain.harness.vm.imports import find_interpreter
 from splitbrain.harness.vm.modules import read_modules
-from splitbrain.harness.vm.survey import Needs
+from splitbrain.harness.vm.needs import Needs
 
 _INIT = f"""#!/busybox sh
 set -e

@@ -31,7 +31,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.campaign.audit import audit_campaign
+from splitbrain.harness.campaign.completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE
 from splitbrain.harness.campaign.find import CampaignEntry, is_pruned, scan_store
 from splitbrain.harness.campaign.merge import find_abandoned_drafts, remove_abandoned_drafts

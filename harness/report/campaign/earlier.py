@@ -7,7 +7,7 @@ from contextlib import suppress
 from itertools import takewhile
 from typing import NamedTuple
 
-from splitbrain.harness.campaign.audit import Audit, audit_campaign
+from splitbrain.harness.campaign.completeness import Audit, audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.find import list_campaigns
 from splitbrain.harness.campaign.gate.failures import ListedFailure, find_failure_versions

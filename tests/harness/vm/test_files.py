@@ -18,7 +18,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.vm import mailbox
 from splitbrain.harness.vm.contents import Contents, walk
 from splitbrain.harness.vm.host import describe_missing_files
-from splitbrain.harness.vm.survey import Needs, normalize, survey
+from splitbrain.harness.vm.needs import Needs, normalize, survey
 
 ADAPTER = """
 import os

@@ -10,7 +10,7 @@ from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.vm.doubts import account_for_guest
-from splitbrain.harness.vm.survey import Needs
+from splitbrain.harness.vm.needs import Needs
 from support.observations import examined, judge_run
 
 TEST = define(Options(env="sim", nemesis="none"), seed=1)

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from splitbrain.harness.campaign.audit import audit_campaign
+from splitbrain.harness.campaign.completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.plan.schema import StoreBudget
 from splitbrain.harness.campaign.prune import files as generated_files

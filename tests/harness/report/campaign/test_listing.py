@@ -7,7 +7,7 @@ import json
 import msgspec
 import pytest
 
-from splitbrain.harness.campaign.audit import Audit
+from splitbrain.harness.campaign.completeness import Audit
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.gate.decision import PlannedRuns, evaluate_gate
 from splitbrain.harness.campaign.gate.failures import count_flaky

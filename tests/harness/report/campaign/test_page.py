@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 
-from splitbrain.harness.campaign.audit import Audit
+from splitbrain.harness.campaign.completeness import Audit
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.gate.decision import PlannedRuns
 from splitbrain.harness.campaign.plan.load import load_plan
