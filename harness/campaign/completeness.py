@@ -1,4 +1,4 @@
-"""Audit a campaign: compare its runs with its plan and with its summary.
+"""Check that a campaign is complete: compare its runs with its plan and with its summary.
 
 A planned run may be absent only if the campaign's budget ran out before the run started and the summary does not list
 it. Any other run that is absent, unreadable or contradictory is reported as `missing`, and the campaign is then not
@@ -26,7 +26,7 @@ from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.verification import RunRecord, find_missing_file, parse_run_name, read_record
 
 
-class Audit(msgspec.Struct, frozen=True, kw_only=True):
+class Completeness(msgspec.Struct, frozen=True, kw_only=True):
     """The result of comparing a campaign's runs with its plan.
 
     `rows` are the finished runs in order of their start times, and `records` are the finished runs that have no
@@ -40,7 +40,7 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True):
     problems: Sequence[str]
 
 
-def audit_campaign(campaign: CampaignDirectory, before_summary: bool = False) -> Audit:
+def check_completeness(campaign: CampaignDirectory, before_summary: bool = False) -> Completeness:
     """Compare the runs of a campaign with its plan and summary. Raises `UsageError` if its definition is unreadable.
 
     Set `before_summary` if the campaign has just finished and its summary has not been written yet.
@@ -66,7 +66,7 @@ def audit_campaign(campaign: CampaignDirectory, before_summary: bool = False) ->
     if finished and not before_summary:
         messages += _compare_with_summary(campaign, rows, problems, len(jobs), unmerged)
     cells = list({job.number: job.cell for job in jobs.values()}.values())
-    return Audit(
+    return Completeness(
         definition=definition,
         planned=PlannedRuns(cells, len(jobs), finished, [*messages, *unmerged], definition.began, definition.shard),
         rows=sorted(rows.values(), key=lambda row: (row.began, row.run)),

@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.campaign.completeness import audit_campaign
+from splitbrain.harness.campaign.completeness import check_completeness
 from splitbrain.harness.campaign.directory import (
     CAMPAIGN_FILE,
     PRUNED_MARKER,
@@ -139,7 +139,7 @@ def find_campaign_to_resume(
 def require_resumable(campaign: CampaignDirectory) -> None:
     """Raise `UsageError` for a merged campaign that is incomplete: the runs that it lacks may have failed."""
     if campaign.definition().parts:
-        planned = audit_campaign(campaign).planned
+        planned = check_completeness(campaign).planned
         if planned.missing or not planned.finished:
             problem = "a merged campaign is incomplete, and repeating its runs could hide a failure"
             raise UsageError(f"{campaign.path}: {problem}; resume any shard that has not ended, and {_MERGE_HINT}")

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.campaign.completeness import Audit, audit_campaign, list_absent_shards
+from splitbrain.harness.campaign.completeness import Completeness, check_completeness, list_absent_shards
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, CampaignDirectory, Definition, require_writable
 from splitbrain.harness.campaign.summary import Summary, summarise
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -38,20 +38,20 @@ def merge_shards(shards: Sequence[CampaignDirectory], store: Path, now: float) -
     missing. Raises `UsageError` if the shards belong to different plans, and `EnvironmentFailure` if copying fails.
     Drafts that killed merges left in the store are removed.
     """
-    audits = [audit_campaign(shard) for shard in shards]
-    first = audits[0].definition
+    checked_shards = [check_completeness(shard) for shard in shards]
+    first = checked_shards[0].definition
     # Merged and unsharded campaigns plan all runs, so they fit together however they were split.
-    has_single_shard = any(audit.definition.shard[1] > 1 for audit in audits)
-    for shard, audit in zip(shards, audits, strict=True):
-        has_other_split = has_single_shard and _count_shards(audit.definition) != _count_shards(first)
-        if has_other_split or _extract_shared_definition(audit.definition) != _extract_shared_definition(first):
+    has_single_shard = any(checked.definition.shard[1] > 1 for checked in checked_shards)
+    for shard, checked in zip(shards, checked_shards, strict=True):
+        has_other_split = has_single_shard and _count_shards(checked.definition) != _count_shards(first)
+        if has_other_split or _extract_shared_definition(checked.definition) != _extract_shared_definition(first):
             raise UsageError(f"{shard.path}: its plan differs from that of {shards[0].path}; merge shards of one plan")
-    parts = sorted({part for audit in audits for part in _list_shards(audit.definition)})
-    worst = _select_worst_runs(audits)
+    parts = sorted({part for checked in checked_shards for part in _list_shards(checked.definition)})
+    worst = _select_worst_runs(checked_shards)
     missing = [
         line
-        for shard, audit in zip(shards, audits, strict=True)
-        for line in _describe_shard_problems(shard, audit, worst)
+        for shard, checked in zip(shards, checked_shards, strict=True)
+        for line in _describe_shard_problems(shard, checked, worst)
     ]
     require_writable(store)
     merged = CampaignDirectory(store.resolve(), store.resolve() / f"{first.load_plan().name}-{stamp()}")
@@ -62,10 +62,11 @@ def merge_shards(shards: Sequence[CampaignDirectory], store: Path, now: float) -
             save(draft.path / CAMPAIGN_FILE, definition)
             for record in worst.values():
                 _copy_run(draft, record)
-            copied = audit_campaign(draft, before_summary=True)
+            copied = check_completeness(draft, before_summary=True)
             summary = summarise(merged, copied.planned.runs, copied.rows, [*missing, *copied.planned.missing])
             save(draft.summary, summary)
-            # The runs need no sync: the audit finds one that a power cut has damaged, and the shards still have it.
+            # The runs need no sync: `check_completeness` finds a run that a power cut has damaged, and the shards
+            # still have it.
             sync(draft.path / CAMPAIGN_FILE, draft.summary, draft.path)
             draft.path.rename(merged.path)
     except (OSError, EnvironmentFailure) as error:
@@ -121,17 +122,19 @@ def _list_shards(definition: Definition) -> Sequence[tuple[int, int]]:
     return definition.parts or [definition.shard]
 
 
-def _describe_shard_problems(shard: CampaignDirectory, audit: Audit, worst: Mapping[str, RunRecord]) -> list[str]:
+def _describe_shard_problems(
+    shard: CampaignDirectory, checked: Completeness, worst: Mapping[str, RunRecord]
+) -> list[str]:
     """Describe the shard's missing runs, and its failures that the merge replaces with another shard's run.
 
     A shard that has not ended is reported too.
     """
     hidden = [
-        record.run.name for record in audit.records if _hides_failure(_get_row(worst[record.job]), _get_row(record))
+        record.run.name for record in checked.records if _hides_failure(_get_row(worst[record.job]), _get_row(record))
     ]
-    problems = [*audit.problems, *(f"{run}: another shard has the same run with another failure" for run in hidden)]
+    problems = [*checked.problems, *(f"{run}: another shard has the same run with another failure" for run in hidden)]
     lines = [f"{shard.name}: {line}" for line in problems]
-    return lines if audit.planned.finished else [*lines, f"{shard.name}: it has not ended"]
+    return lines if checked.planned.finished else [*lines, f"{shard.name}: it has not ended"]
 
 
 def _hides_failure(selected: Row, dropped: Row) -> bool:
@@ -144,10 +147,10 @@ def _hides_failure(selected: Row, dropped: Row) -> bool:
     )
 
 
-def _select_worst_runs(audits: Sequence[Audit]) -> dict[str, RunRecord]:
+def _select_worst_runs(checked_shards: Sequence[Completeness]) -> dict[str, RunRecord]:
     """Return the run with the worst outcome for each job key, across all shards."""
     worst: dict[str, RunRecord] = {}
-    for record in (record for audit in audits for record in audit.records):
+    for record in (record for checked in checked_shards for record in checked.records):
         if record.job not in worst or _rank_severity(record) < _rank_severity(worst[record.job]):
             worst[record.job] = record
     return worst

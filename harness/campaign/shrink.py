@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
-from splitbrain.harness.campaign.completeness import audit_campaign
+from splitbrain.harness.campaign.completeness import check_completeness
 from splitbrain.harness.campaign.directory import CampaignDirectory, remove_draft
 from splitbrain.harness.campaign.gate.baseline import Baseline
 from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
@@ -62,15 +62,15 @@ def _find_shrinkable_failures(
 
     Shrinking that is not `is_simulated` needs fresh clusters, which existing machines cannot provide.
     """
-    audit = audit_campaign(campaign)
+    completeness = check_completeness(campaign)
     # A row may refer to user code, and the user has only agreed to run the code in the campaign's own cells.
     cells = {
         cell
-        for cell in audit.definition.cells
+        for cell in completeness.definition.cells
         if _is_shrunk_in_simulator(cell) == is_simulated and (is_simulated or cell.hosts is None)
     }
     by_run: dict[str, FailureGroup] = {}  # a run has room for one shrunk failure
-    for failure in group_failures((row for row in audit.rows if row.cell in cells), baseline.accepts):
+    for failure in group_failures((row for row in completeness.rows if row.cell in cells), baseline.accepts):
         if not failure.known and not (campaign.store / failure.example.run / SHRUNK / SUMMARY).exists():
             by_run.setdefault(failure.example.run, failure)
     return list(by_run.values())

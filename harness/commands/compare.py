@@ -15,7 +15,7 @@ from splitbrain.harness.errors import INVALID, UNKNOWN, VALID
 from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
-    from splitbrain.harness.campaign.completeness import Audit
+    from splitbrain.harness.campaign.completeness import Completeness
 
 
 def compare_command(
@@ -28,7 +28,7 @@ def compare_command(
 
     Exits with 1 if there is a new failure, 2 if either campaign is incomplete or has no conclusive run.
     """
-    from splitbrain.harness.campaign.completeness import audit_campaign
+    from splitbrain.harness.campaign.completeness import check_completeness
     from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.campaign.gate.compare import compare_campaigns
     from splitbrain.harness.report.campaign.markdown import render_comparison
@@ -36,13 +36,13 @@ def compare_command(
     first = find_campaign(store, before)
     second = find_campaign(store, after)
     terminal = Terminal(json)
-    old = audit_campaign(first)
-    new = audit_campaign(second)
+    old = check_completeness(first)
+    new = check_completeness(second)
     comparison = compare_campaigns(old.rows, new.rows)
     missing = [
         f"{campaign.name}: {line}"
-        for campaign, audit in ((first, old), (second, new))
-        for line in _describe_gaps(audit)
+        for campaign, completeness in ((first, old), (second, new))
+        for line in _describe_gaps(completeness)
     ]
     for line in missing:
         terminal.say(f"missing: {short(line)}")
@@ -56,10 +56,10 @@ def compare_command(
     raise Exit(UNKNOWN if missing else VALID)
 
 
-def _describe_gaps(audit: Audit) -> Iterator[str]:
+def _describe_gaps(completeness: Completeness) -> Iterator[str]:
     """Yield each reason why the campaign's results are incomplete."""
-    yield from audit.planned.missing
-    if not audit.planned.finished:
+    yield from completeness.planned.missing
+    if not completeness.planned.finished:
         yield "it has not ended"
-    if not any(row.verdict.conclusive for row in audit.rows):
+    if not any(row.verdict.conclusive for row in completeness.rows):
         yield "no run was conclusive"

@@ -144,11 +144,11 @@ class GateRunner:
                     self._terminal.best_effort(str(path), path.unlink)
 
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> GateResult:
-        """Audit the campaign, evaluate `gate` on its runs, print any notices, and return the result."""
-        from splitbrain.harness.campaign.completeness import audit_campaign
+        """Check that the campaign is complete, evaluate `gate` on its runs, print notices, and return the result."""
+        from splitbrain.harness.campaign.completeness import check_completeness
         from splitbrain.harness.campaign.gate.decision import evaluate_gate
 
-        records = audit_campaign(campaign)
+        records = check_completeness(campaign)
         decision = evaluate_gate(records.rows, gate, self.accepted, records.planned)
         notices = [*self._list_baseline_warnings(campaign), *decision.notices]
         for notice in notices:

@@ -57,7 +57,7 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
     `path` is the directory that `text` names, if any. Raises `UsageError` if there is no such campaign, or if it has
     not ended or has no report.
     """
-    from splitbrain.harness.campaign.completeness import audit_campaign
+    from splitbrain.harness.campaign.completeness import check_completeness
     from splitbrain.harness.campaign.find import find_campaign, list_campaigns
     from splitbrain.harness.campaign.summary import Summary
     from splitbrain.harness.safety import untrusted
@@ -67,13 +67,13 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
     if not is_path and not list_campaigns(store, text):
         raise UsageError(f"{text}: no such run or campaign; splitbrain runs lists them")
     campaign = find_campaign(store, text)
-    audit = audit_campaign(campaign)
-    if not (audit.planned.finished and campaign.report.exists()):
+    completeness = check_completeness(campaign)
+    if not (completeness.planned.finished and campaign.report.exists()):
         resume_command = campaign.definition().resume_command(campaign.path)
         raise UsageError(f"{campaign.path}: it has not ended yet; continue it with {resume_command}")
     if terminal.json:
         terminal.document(untrusted.load(campaign.summary, Summary))
     else:
         terminal.lines(lines(untrusted.read(campaign.report).decode(errors="replace")))
-    for line in audit.planned.missing:
+    for line in completeness.planned.missing:
         terminal.say(f"missing: {short(line)}")

@@ -1,6 +1,6 @@
 """`--env vm`: a whole local run inside one QEMU machine whose clock counts instructions, so that a seed repeats it.
 
-    survey     asks the adapter what the test needs; `contents` and `imports` add what that needs in turn
+    needs      asks the adapter what the test needs; `contents` and `imports` add what that needs in turn
     image      packs it, boots it once, and caches both; `tools` provides QEMU and the kernel
     host       restores the snapshot in a `machine`, and exchanges the test and its files through the `mailbox`
     guest      is process 1 in there, and runs the test on an `environment` that can stop at any instant

@@ -35,7 +35,7 @@ from splitbrain.harness.vm import machine, mailbox
 from splitbrain.harness.vm.contents import Contents
 from splitbrain.harness.vm.doubts import account_for_guest, describe_missing_files
 from splitbrain.harness.vm.image import checksum, ensure_image
-from splitbrain.harness.vm.needs import Needs, normalize, survey
+from splitbrain.harness.vm.needs import Needs, find_needs, normalize
 
 _REPORT_INTERVAL_S = 10.0
 
@@ -101,7 +101,7 @@ def _decode_results(encoded: bytes, directory: RunDirectory) -> Results:
 def _execute(test: Test, files: Path, say: Say, inspection: Inspection | None = None) -> _Outcome:
     """Run the guest, and copy its files. Raises the `UsageError` or `EnvironmentFailure` that ended its harness."""
     normalized = normalize(test)
-    needs = survey(normalized)
+    needs = find_needs(normalized)
     image = ensure_image(needs, say)
     job = mailbox.Job(normalized, needs.directory, needs.variables, _compute_patience_s(test))
     passed = ", ".join(needs.variables) or "none"

@@ -94,22 +94,22 @@ def _locate(registry: OpenRegistry[Any], name: str) -> str:
     return f"{Path(file).resolve()}{colon}{attribute}" if file.endswith(".py") else name
 
 
-def survey(test: Test) -> Needs:
+def find_needs(test: Test) -> Needs:
     """Return the needs of a normalized test. Raises `UsageError`.
 
     The guest gets this working directory only if the test seems to depend on it, so that other tests replay anywhere.
     """
-    needs = _survey_in(test, Path.cwd())
+    needs = _collect_in(test, Path.cwd())
     is_built_in = test.system in SYSTEMS and test.workload in WORKLOADS and not test.client
     if is_built_in:
         return needs
     with suppress(UsageError):
-        if needs == _survey_in(test, directory=None):
+        if needs == _collect_in(test, directory=None):
             return needs
     return replace(needs, directory=str(Path.cwd()))
 
 
-def _survey_in(test: Test, directory: Path | None) -> Needs:
+def _collect_in(test: Test, directory: Path | None) -> Needs:
     """Call `_collect` in a new process with this working directory; for None, with an empty one."""
     with scratch_directory() as scratch:
         command = [find_interpreter(), "-P", "-m", __name__, str(scratch.resolve())]

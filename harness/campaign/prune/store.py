@@ -31,7 +31,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.campaign.completeness import audit_campaign
+from splitbrain.harness.campaign.completeness import check_completeness
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE
 from splitbrain.harness.campaign.find import CampaignEntry, is_pruned, scan_store
 from splitbrain.harness.campaign.merge import find_abandoned_drafts, remove_abandoned_drafts
@@ -106,13 +106,16 @@ class _Candidate:
             row = read_run_row(self.path.parents[1], self.path)
             return ([row], True) if row is not None and row.verdict is Outcome.VALID else ([], False)
         try:
-            audit = audit_campaign(self.entry.campaign)
+            completeness = check_completeness(self.entry.campaign)
         except UsageError:
             return [], False
         rows = [
-            record.row for record in audit.records if record.row is not None and record.row.verdict is Outcome.VALID
+            record.row
+            for record in completeness.records
+            if record.row is not None and record.row.verdict is Outcome.VALID
         ]
-        return rows, audit.planned.finished and not audit.planned.missing and len(rows) == len(audit.rows)
+        is_complete = completeness.planned.finished and not completeness.planned.missing
+        return rows, is_complete and len(rows) == len(completeness.rows)
 
 
 def prune_store(

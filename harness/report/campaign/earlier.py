@@ -7,7 +7,7 @@ from contextlib import suppress
 from itertools import takewhile
 from typing import NamedTuple
 
-from splitbrain.harness.campaign.completeness import Audit, audit_campaign
+from splitbrain.harness.campaign.completeness import Completeness, check_completeness
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.find import list_campaigns
 from splitbrain.harness.campaign.gate.failures import ListedFailure, find_failure_versions
@@ -25,7 +25,7 @@ class CampaignHistory(NamedTuple):
     """
 
     campaign: CampaignDirectory
-    audit: Audit
+    completeness: Completeness
     previous_name: str | None
     previous_rows: Sequence[Row]
     all_rows: Sequence[Row]
@@ -33,13 +33,13 @@ class CampaignHistory(NamedTuple):
 
 
 def load_campaign_history(campaign: CampaignDirectory, index: Catalogue) -> CampaignHistory:
-    """Audit a campaign and load its context. Raises `UsageError` if its definition is unreadable."""
-    audit = audit_campaign(campaign)
-    plan = audit.definition.load_plan().name
+    """Check that a campaign is complete, and load its context. Raises `UsageError` if its definition is unreadable."""
+    completeness = check_completeness(campaign)
+    plan = completeness.definition.load_plan().name
     previous_name, previous_rows = _find_previous_campaign(campaign, plan)
-    cells = dict.fromkeys(row.cell for row in [*audit.rows, *previous_rows])
+    cells = dict.fromkeys(row.cell for row in [*completeness.rows, *previous_rows])
     all_rows = [row for cell in cells for row in index.rows(Filter(exactly=cell))]
-    return CampaignHistory(campaign, audit, previous_name, previous_rows, all_rows, index.campaigns(plan))
+    return CampaignHistory(campaign, completeness, previous_name, previous_rows, all_rows, index.campaigns(plan))
 
 
 def _find_previous_campaign(campaign: CampaignDirectory, plan: str) -> tuple[str | None, Sequence[Row]]:
@@ -48,7 +48,7 @@ def _find_previous_campaign(campaign: CampaignDirectory, plan: str) -> tuple[str
         [*takewhile(lambda other: other.name != campaign.name, list_campaigns(campaign.store, plan))]
     ):
         with suppress(UsageError):
-            return earlier.name, audit_campaign(earlier).rows
+            return earlier.name, check_completeness(earlier).rows
     return None, []
 
 

@@ -32,8 +32,8 @@ def write_campaign_reports(campaign: CampaignDirectory) -> None:
     with catalogue.open_catalogue(campaign.store) as index:
         index.refresh()
         history = load_campaign_history(campaign, index)
-    rows = history.audit.rows
-    missing = history.audit.planned.missing
+    rows = history.completeness.rows
+    missing = history.completeness.planned.missing
     text = render_campaign_report(campaign.name, rows, history.previous_rows, history.all_rows, missing, campaign.store)
     for path, content in ((campaign.report, text), (campaign.page, render_campaign_page(history))):
         try:

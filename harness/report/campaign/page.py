@@ -66,10 +66,10 @@ _MAX_COLUMN_WIDTH = 40
 def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> str:
     """Render the page. Without `link`, its URLs are file paths relative to the campaign's directory."""
     url_for = link or (lambda path: _build_relative_url(history, path))
-    audit = history.audit
-    plan = audit.definition.load_plan()
-    decision = evaluate_gate(audit.rows, plan.gate, planned=audit.planned)
-    summary = summarise(history.campaign, audit.planned.runs, audit.rows, audit.planned.missing)
+    completeness = history.completeness
+    plan = completeness.definition.load_plan()
+    decision = evaluate_gate(completeness.rows, plan.gate, planned=completeness.planned)
+    summary = summarise(history.campaign, completeness.planned.runs, completeness.rows, completeness.planned.missing)
     point_tables = map(render_table_section, build_point_tables(summary.coverage))
     return render_document(
         title=f"{history.campaign.name}: {summary.verdict}",
@@ -85,30 +85,30 @@ def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> 
 
 def _describe_campaign(history: CampaignHistory, plan: str) -> str:
     """Return a note with the tested systems, the plan, the start time, the run count and the versions."""
-    rows = history.audit.rows
-    began = datetime.fromtimestamp(history.audit.definition.began).strftime("%Y-%m-%d %H:%M")
-    state = "" if history.audit.planned.finished else " It has not ended yet."
-    tested = ", ".join(dict.fromkeys(cell.tested for cell in history.audit.definition.cells))
-    runs = f"{len(rows)} of {history.audit.planned.runs} runs"
+    rows = history.completeness.rows
+    began = datetime.fromtimestamp(history.completeness.definition.began).strftime("%Y-%m-%d %H:%M")
+    state = "" if history.completeness.planned.finished else " It has not ended yet."
+    tested = ", ".join(dict.fromkeys(cell.tested for cell in history.completeness.definition.cells))
+    runs = f"{len(rows)} of {history.completeness.planned.runs} runs"
     return f"Tested: {tested}. {describe_versions(rows)} Plan {plan}, begun {began}, {runs}.{state}"
 
 
 def _suggest_commands(history: CampaignHistory) -> list[tuple[str, str]]:
     """Return a (purpose, command) pair to resume the campaign or, if it has finished, to run its gate."""
-    if not history.audit.planned.finished:
-        return [("continue", history.audit.definition.resume_command(history.campaign.path))]
+    if not history.completeness.planned.finished:
+        return [("continue", history.completeness.definition.resume_command(history.campaign.path))]
     return [("decide", f"splitbrain gate {shell(str(history.campaign.path))}")]
 
 
 def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: Link) -> Iterable[str]:
     """Yield the page's sections, some of them empty. A failure is known if an earlier run in the store has it."""
-    rows = history.audit.rows
-    began = min((row.began for row in history.audit.rows), default=0.0)
+    rows = history.completeness.rows
+    began = min((row.began for row in history.completeness.rows), default=0.0)
     comparison = compare_campaigns([row for row in history.all_rows if row.began < began], rows)
     for title, failures in (("New failures", comparison.new), ("Known failures", comparison.known)):
         yield render_section(title, *(_render_failure(one, history, url_for) for one in list_failures(failures)))
-    yield render_section("Missing", _render_list(history.audit.planned.missing))
-    yield render_section("All runs", _render_matrix(history.audit.definition.cells, rows, url_for))
+    yield render_section("Missing", _render_list(history.completeness.planned.missing))
+    yield render_section("All runs", _render_matrix(history.completeness.definition.cells, rows, url_for))
     yield _render_changes(history, url_for)
     yield (
         render_section(
@@ -117,7 +117,7 @@ def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: 
         if len(history.plan_campaigns) > 1
         else ""
     )
-    axes = _find_varied_axes(history.audit.definition.cells)
+    axes = _find_varied_axes(history.completeness.definition.cells)
     yield render_section("The slowest runs", _render_slowest_runs(rows, axes, url_for))
     yield render_section("Seeds with changing verdicts", _render_flaky_tests(history, url_for))
     yield render_table_section(Table("Checks of the gate", ("check", "verdict", "reason"), list_findings(decision)))
@@ -128,7 +128,9 @@ def _render_failure(failure: ListedFailure, history: CampaignHistory, url_for: L
     example = failure.example
     first_bad_version = describe_first_bad_version(failure, history.all_rows)
     others = [
-        row for row in history.audit.rows if row.run != example.run and set(row.failures) & set(failure.signatures)
+        row
+        for row in history.completeness.rows
+        if row.run != example.run and set(row.failures) & set(failure.signatures)
     ]
     drawn = read_drawn_settings(history.campaign.store, example)
     settings = f", with the drawn settings {drawn}" if drawn else ""
@@ -160,7 +162,7 @@ def _render_changes(history: CampaignHistory, url_for: Link) -> str:
     """Render the new failures, resolved failures and slowdowns since the previous campaign of the same plan."""
     if history.previous_name is None:
         return ""
-    comparison = compare_campaigns(history.previous_rows, history.audit.rows)
+    comparison = compare_campaigns(history.previous_rows, history.completeness.rows)
     kinds = {"new": comparison.new, "gone": comparison.gone, "not run this time": comparison.not_run}
     rows = [
         [change, escape_html("; ".join([failure.title, *describe_conditions((), failure.points)])), str(failure.count)]

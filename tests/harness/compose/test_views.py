@@ -119,7 +119,9 @@ class TestRuns:
         assert Path(tmp_path, results["run"], "helper-logs/early.log").read_text().endswith("seen\n")
         assert not (tmp_path / "all").exists()
 
-    @pytest.mark.parametrize(("viewer", "sync", "verdict"), [("tools", "yes", "unknown"), ("auditor", "no", "invalid")])
+    @pytest.mark.parametrize(
+        ("viewer", "sync", "verdict"), [("tools", "yes", "unknown"), ("bystander", "no", "invalid")]
+    )
     def test_a_stale_view_excuses_only_what_a_client_may_have_read(self, tmp_path, viewer, sync, verdict):
         services = {
             "a": node("vol:/data", DATA="/data/a", SYNC=sync),

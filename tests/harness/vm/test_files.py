@@ -18,7 +18,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.vm import mailbox
 from splitbrain.harness.vm.contents import Contents, walk
 from splitbrain.harness.vm.host import describe_missing_files
-from splitbrain.harness.vm.needs import Needs, normalize, survey
+from splitbrain.harness.vm.needs import Needs, find_needs, normalize
 
 ADAPTER = """
 import os
@@ -50,9 +50,9 @@ def list_files(paths, directory):
     }
 
 
-def survey_adapter(system):
+def find_adapter_needs(system):
     test = normalize(define(Options(env="vm", system=str(system), nodes=1, nemesis="none"), 1))
-    return test, survey(test)
+    return test, find_needs(test)
 
 
 @settings(max_examples=15, derandomize=True)
@@ -109,7 +109,7 @@ def test_the_guest_gets_what_the_adapter_uses_whatever_the_shell_is_like(tmp_pat
     used = {"own.py": ADAPTER.format(extra=["lib/*.jar"]), "server.py": "import kazoo", "lazy.py": "", "lib/a.jar": ""}
     create(tmp_path, used | {"secret.py": "", "bin/other": "", "tmp/old": ""})
     monkeypatch.setenv("OWN_MODE", "fast")
-    test, needs = survey_adapter(tmp_path / "own.py")
+    test, needs = find_adapter_needs(tmp_path / "own.py")
     assert list_files(needs.paths, tmp_path) == {*used}
     assert {"etcdctl", "kazoo"} <= {*map(os.path.basename, needs.paths)}
     assert needs.variables == {"OWN_MODE": "fast"}
@@ -119,7 +119,7 @@ def test_the_guest_gets_what_the_adapter_uses_whatever_the_shell_is_like(tmp_pat
     monkeypatch.setenv("OWN_TOKEN", "secret")
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "tmp"))
     subprocess.run([sys.executable, "-m", "compileall", "-q", tmp_path], check=True)
-    assert survey_adapter("../own.py:Own") == (test, needs)
+    assert find_adapter_needs("../own.py:Own") == (test, needs)
 
 
 @pytest.mark.slow
@@ -128,4 +128,4 @@ def test_bad_extra_files_are_named(tmp_path, monkeypatch, extra, named):
     monkeypatch.setenv("HOME", str(tmp_path))
     create(tmp_path, {"own.py": ADAPTER.format(extra=repr(extra)), "server.py": ""})
     with pytest.raises(UsageError, match=named):
-        survey_adapter(tmp_path / "own.py")
+        find_adapter_needs(tmp_path / "own.py")

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from splitbrain.harness.campaign.completeness import audit_campaign
+from splitbrain.harness.campaign.completeness import check_completeness
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.plan.schema import StoreBudget
 from splitbrain.harness.campaign.prune import files as generated_files
@@ -73,7 +73,7 @@ def test_files_of_valid_runs_go_first_then_old_failures_and_never_the_newest_cam
         assert squeeze(store).within_budget
         assert [path for path in order if path.exists()] == order[step:]
         for path in store.glob("*Z"):
-            assert bool(audit_campaign(CampaignDirectory(store, path)).problems) == (path == bad), (
+            assert bool(check_completeness(CampaignDirectory(store, path)).problems) == (path == bad), (
                 "the gate says what it said"
             )
     assert not squeeze(store).within_budget

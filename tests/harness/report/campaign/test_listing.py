@@ -7,7 +7,7 @@ import json
 import msgspec
 import pytest
 
-from splitbrain.harness.campaign.completeness import Audit
+from splitbrain.harness.campaign.completeness import Completeness
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.gate.decision import PlannedRuns, evaluate_gate
 from splitbrain.harness.campaign.gate.failures import count_flaky
@@ -45,13 +45,15 @@ def reports(night, tmp_path):
     campaign, decision = CampaignDirectory(tmp_path, tmp_path / "night-1"), evaluate_gate(night, Gate())
     plan = load_plan(None, {"name": "night", "seeds": {"count": 6}}).model_dump(mode="json")
     definition = Definition(campaign="night-1", plan=plan, cells=[CELL], seeds=[], began=0.0)
-    audit = Audit(definition=definition, rows=night, planned=PlannedRuns([CELL], 6), records=[], problems=[])
+    completeness = Completeness(
+        definition=definition, rows=night, planned=PlannedRuns([CELL], 6), records=[], problems=[]
+    )
     return {
         "summary": "\n".join(text.render_summary(summarise(campaign, 6, night, []))),
         "gate": "\n".join(text.render_gate("night", decision)),
         "gate.md": markdown.render_gate_report("night", decision),
         "report.md": files.render_campaign_report("night", night, [], night, store=tmp_path),
-        "report.html": render_campaign_page(CampaignHistory(campaign, audit, None, [], night, [])),
+        "report.html": render_campaign_page(CampaignHistory(campaign, completeness, None, [], night, [])),
     }
 
 

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 
-from splitbrain.harness.campaign.completeness import Audit
+from splitbrain.harness.campaign.completeness import Completeness
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.gate.decision import PlannedRuns
 from splitbrain.harness.campaign.plan.load import load_plan
@@ -47,7 +47,7 @@ def night_of(store: Path) -> CampaignHistory:
     state = {"planned": PlannedRuns(CELLS, 120, missing=["007: lost"]), "records": [], "problems": ["007: lost"]}
     return CampaignHistory(
         campaign=CampaignDirectory(store, store / "night-12"),
-        audit=Audit(definition=definition, rows=found, **state),
+        completeness=Completeness(definition=definition, rows=found, **state),
         previous_name="night-11",
         previous_rows=last,
         all_rows=[*last, *found],
@@ -83,7 +83,7 @@ def test_it_cannot_be_given_markup(night: CampaignHistory) -> None:
 
 
 def test_its_links_lead_to_pages_that_exist_or_to_files(night: CampaignHistory) -> None:
-    run: Row = night.audit.rows[0]
+    run: Row = night.completeness.rows[0]
     assert f'href="../{run.run}/"' in render_campaign_page(night)
     (night.campaign.store / run.run).mkdir(parents=True)
     (night.campaign.store / run.run / "report.html").touch()
