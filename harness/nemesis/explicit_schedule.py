@@ -167,7 +167,7 @@ def _end_ns(window: FaultWindow) -> float:
     return math.inf if window.end_ns is None else window.end_ns
 
 
-class Script(Struct, frozen=True):
+class TimedOperations(Struct, frozen=True):
     """A generator of nemesis operations at fixed times, relative to the first call of `next`.
 
     An operation is delayed if the nemesis is busy when it is due.
@@ -183,10 +183,10 @@ class Script(Struct, frozen=True):
         due_ns = origin_ns + self.operations[0][0]
         template = self.operations[0][1]
         if not context.free:
-            return PENDING, Script(self.operations, origin_ns)
+            return PENDING, TimedOperations(self.operations, origin_ns)
         if context.time_ns < due_ns:
-            return Later(due_ns), Script(self.operations, origin_ns)
-        return context.invocation(NEMESIS, *template), Script(self.operations[1:], origin_ns)
+            return Later(due_ns), TimedOperations(self.operations, origin_ns)
+        return context.invocation(NEMESIS, *template), TimedOperations(self.operations[1:], origin_ns)
 
     def update(self, context: Context, event: Event) -> Generator:
         return self
@@ -258,7 +258,8 @@ def fault_generator(schedule: Sequence[FaultWindow]) -> Generator:
     """
     timed_windows = [window for window in schedule if not (window.lasting or window.has_trigger)]
     entries = [entry for window in timed_windows for entry in _timed_operations(window)]
-    return Script(tuple((time_ns, template) for time_ns, _, template in sorted(entries, key=lambda entry: entry[:2])))
+    in_order = sorted(entries, key=lambda entry: entry[:2])
+    return TimedOperations(tuple((time_ns, template) for time_ns, _, template in in_order))
 
 
 def lasting_generator(schedule: Sequence[FaultWindow], origin_ns: int) -> Generator | None:
@@ -266,7 +267,7 @@ def lasting_generator(schedule: Sequence[FaultWindow], origin_ns: int) -> Genera
     none.
     """
     begins = [next(_timed_operations(window)) for window in schedule if window.lasting]
-    return Script(tuple((time_ns, template) for time_ns, _, template in begins), origin_ns) if begins else None
+    return TimedOperations(tuple((time_ns, template) for time_ns, _, template in begins), origin_ns) if begins else None
 
 
 def heals_before_lasting(schedule: Sequence[FaultWindow]) -> bool:

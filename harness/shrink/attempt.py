@@ -30,7 +30,7 @@ from splitbrain.harness.timeline.violation import violation_s
 _SHORT_RECOVERY_S = 6.0
 """The recovery limit of the first try. A test that fails and does not recover is rerun with the full limit."""
 
-_MAX_OPERATIONS_FOR_CONTROL_RUN = 60
+_MAX_OPERATIONS_WITHOUT_MUTANT = 60
 
 
 class Target(msgspec.Struct, frozen=True):
@@ -152,12 +152,14 @@ def _find_caveat(test: Test, results: Results) -> str | None:
 
     A short test of a mutant is run again without the mutant. Otherwise the `nemesis` and `stats` checks decide.
     """
-    if test.mutant is None or test.operations is None or len(test.operations) > _MAX_OPERATIONS_FOR_CONTROL_RUN:
+    if test.mutant is None or test.operations is None or len(test.operations) > _MAX_OPERATIONS_WITHOUT_MUTANT:
         checks = (results.checks["nemesis"], results.checks["stats"])
         return next((check.reason for check in checks if check.verdict is not Verdict.VALID), None)
     with scratch_directory() as scratch:
-        control = _simulate(replace(test, mutant=None), scratch)
-    return None if control.verdict is Verdict.VALID else f"{control.verdict}: {control.reason}"
+        without_mutant = _simulate(replace(test, mutant=None), scratch)
+    if without_mutant.verdict is Verdict.VALID:
+        return None
+    return f"{without_mutant.verdict}: {without_mutant.reason}"
 
 
 def _simulate(test: Test, scratch: Path, issued: list[ScheduledOperation] | None = None) -> Results:
