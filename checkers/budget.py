@@ -40,7 +40,7 @@ class Budget(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Meter:
-    """Counts work against a budget. Once a limit is exceeded, `exhausted` says which, and stays set."""
+    """A count of work against a budget. Once a limit is exceeded, `exhausted` says which, and stays set."""
 
     def __init__(self, budget: Budget, clock: Clock = MONOTONIC) -> None:
         self.budget = budget

@@ -19,7 +19,7 @@ from splitbrain.checkers.result import Result, Verdict
 
 
 class FinalRead(NamedTuple):
-    """Defines a final read: a successful operation called `f`, whose result must be null if `finds_nothing`.
+    """The definition of a final read: a successful operation called `f`, whose result must be null if `finds_nothing`.
 
     `missing_action` completes "no operation ..." in the message about a missing final read.
     """

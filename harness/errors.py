@@ -34,7 +34,10 @@ _OUT_OF_MEMORY_MESSAGES = (
 
 
 class UsageError(Exception):
-    """Bad input: the message is one line that says what is wrong and what would be right. Exit code 254."""
+    """An error for bad input.
+
+    The message is one line that says what is wrong and what would be right. Exit code 254.
+    """
 
 
 class EnvironmentFailure(Exception):  # noqa: N818 - a failure of the environment, not of its user

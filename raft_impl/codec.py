@@ -46,7 +46,7 @@ _answers: msgspec.msgpack.Decoder[Reply | Status] = msgspec.msgpack.Decoder(Repl
 
 
 class FrameError(Exception):
-    """Bytes that are not what they should be. A connection that sent them cannot be used any further."""
+    """An error for bytes that are not what they should be. A connection that sent them cannot be used any further."""
 
 
 encode: Callable[[object], bytes] = _encoder.encode
@@ -135,7 +135,7 @@ def _children(value: list[object] | tuple[object, ...] | dict[object, object]) -
 
 
 class FrameReader:
-    """Splits a stream of bytes into the bodies of frames."""
+    """A reader that splits a stream of bytes into the bodies of frames."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()

@@ -100,7 +100,10 @@ class IndexBeforeTerm(RaftCore):
 
 @mutant("E10", "a candidate's log must be at least as long, whatever its last term", "liveness")
 class LengthAndTerm(RaftCore):
-    """Blocks an election only if a bare majority is available, and includes a deposed leader with the longest log."""
+    """A mutant of elections.
+
+    It blocks an election only if a bare majority is available, and includes a deposed leader with the longest log.
+    """
 
     def _is_up_to_date(self, message: PreVote | RequestVote) -> bool:
         return message.last_term >= self.log.last_term and message.last_index >= self.log.last_index

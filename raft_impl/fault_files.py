@@ -23,11 +23,14 @@ _POLL_MS = 20.0
 
 
 class InvalidSettingError(Exception):
-    """The file does not hold a valid setting. The message names the file and what is wrong with it."""
+    """An error for a file that does not hold a valid setting. The message names the file and what is wrong with it."""
 
 
 class SettingFile(Generic[_T]):
-    """Follows one file. `kind` is its type, a struct whose defaults stand for an absent file."""
+    """A file with a setting, whose changes are followed.
+
+    `kind` is its type, a struct whose defaults stand for an absent file.
+    """
 
     def __init__(self, path: Path, kind: type[_T]) -> None:
         self.path = path
@@ -74,7 +77,7 @@ class ClockSetting(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ClockFile:
-    """Applies a file to a node's clock.
+    """A file that sets a node's clock.
 
     A setting holds from the file's modification time on, so a node that was paused, or started later, reads the same
     clock as one that has been running all the time.

@@ -17,7 +17,7 @@ CLIENT_BUFFER_BYTES = 64 * 1024 * 1024
 
 
 class Receiver(Protocol):
-    """Handles what arrives on all connections."""
+    """A handler of what arrives on all connections."""
 
     def on_message(self, source: str, message: Message) -> None: ...
 

@@ -36,7 +36,7 @@ def successor(current: Configuration) -> Configuration:
 
 
 class Configurations:
-    """The configurations in one node's log, and the one in force before the log begins."""
+    """The configurations in one node's log, and the configuration in force before the log begins."""
 
     def __init__(self, base_index: int, configuration: Configuration) -> None:
         self._held = [(base_index, configuration)]

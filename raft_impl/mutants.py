@@ -247,7 +247,7 @@ class LearnersVote(RaftCore):
 
 @mutant("T1", "of two writes to a key, the one with the later clock reading wins", "state machine safety")
 class LastTimestampWins(Register):
-    """The log is applied to a store that stamps each write with the node's clock, and keeps the newest by that stamp.
+    """A mutant whose store stamps each write with the node's clock, and keeps the newest by that stamp.
 
     Stores with multiple versions do this unless they are given a version, which here should be the entry's index. The
     two orders agree as long as the clock never goes back, so no other fault exposes the bug. Once it has gone back,

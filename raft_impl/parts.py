@@ -14,7 +14,7 @@ _Variant = TypeVar("_Variant", RaftCore, Wal, Register, Service)
 
 
 class UnknownMutantError(Exception):
-    """No mutant has that id. The message lists those that exist."""
+    """An error for an id that no mutant has. The message lists the ids that exist."""
 
 
 class Parts(msgspec.Struct, frozen=True):

@@ -14,7 +14,7 @@ class VoteResult(Enum):
 
 
 class Quorum(Protocol):
-    """Answers the three questions that Raft asks about agreement."""
+    """A quorum, which answers the three questions that Raft asks about agreement."""
 
     def includes(self, nodes: Collection[str]) -> bool:
         """Return whether `nodes` contain a quorum."""
@@ -27,7 +27,7 @@ class Quorum(Protocol):
 
 
 class Majority:
-    """More than half of `voters`. Each question costs O(voters), or O(voters log voters) for `reached`."""
+    """A quorum of more than half of `voters`. Each question costs O(voters), or O(voters log voters) for `reached`."""
 
     def __init__(self, voters: tuple[str, ...]) -> None:
         self.voters = voters
@@ -53,7 +53,7 @@ class Majority:
 
 
 class JointMajority:
-    """A majority of the incoming voters and a majority of the outgoing ones."""
+    """A majority of the incoming voters and a majority of the outgoing voters."""
 
     def __init__(self, incoming: Majority, outgoing: Majority) -> None:
         self._both = (incoming, outgoing)

@@ -43,11 +43,11 @@ _REPLIES = (AppendReply, HeartbeatReply, PreVoteReply, SnapshotReply, VoteReply)
 
 
 class DiskFailedError(Exception):
-    """A write or a sync has failed. Nobody knows what is durable now, and a retry would not tell."""
+    """An error for a write or a sync that has failed. Nobody knows what is durable now, and a retry would not tell."""
 
 
 class EventLog:
-    """Writes one JSON object per line for people and scripts. Meant for a few events per second."""
+    """A log with one JSON object per line, for people and scripts. It is meant for a few events per second."""
 
     def __init__(self, stream: TextIO, node: str) -> None:
         self._stream = stream
@@ -60,7 +60,9 @@ class EventLog:
 
 
 class SyncThread:
-    """Runs sync targets one after another, and calls `done` on the loop after each, with the error if it failed.
+    """A thread that runs sync targets one after another.
+
+    After each target, it calls `done` on the loop, with the error if the target failed.
 
     Leaner than an executor, which costs two more turns of the loop for each sync.
     """
@@ -100,7 +102,7 @@ class ServerConfig(msgspec.Struct, frozen=True):
 
 
 class Server:
-    """Runs one node until it is told to stop or its disk fails."""
+    """A server that runs one node until it is told to stop or its disk fails."""
 
     def __init__(
         self,

@@ -146,7 +146,7 @@ _remembered_link = lru_cache(maxsize=1 << 14)(_link)  # in a simulation every no
 
 
 class Tracer:
-    """Turns what a node does into records. Keeps one hash and one term for each log entry held."""
+    """A tracer that turns what a node does into records. It keeps one hash and one term for each log entry held."""
 
     def __init__(
         self, node: str, boot: int, voters: tuple[str, ...], reads: str, sink: Sink, clock: TraceClock | None

@@ -97,7 +97,10 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PreVote(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """Ask whether the receiver would vote for the sender in `term`, which nobody has entered yet (dissertation 9.6)."""
+    """A request for a trial vote in `term`, which nobody has entered yet (dissertation 9.6).
+
+    It asks whether the receiver would vote for the sender.
+    """
 
     term: Number
     last_index: Number
@@ -105,14 +108,14 @@ class PreVote(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
 
 
 class PreVoteReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
-    """Answer a `PreVote`. `term` is the term asked about if granted, else the term of the answering node."""
+    """The answer to a `PreVote`. `term` is the term asked about if granted, else the term of the answering node."""
 
     term: Number
     granted: bool
 
 
 class RequestVote(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
-    """Ask for a vote in `term` (Raft 5.2). The candidate is the sender."""
+    """A request for a vote in `term` (Raft 5.2). The candidate is the sender."""
 
     term: Number
     last_index: Number
@@ -120,18 +123,18 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3)
 
 
 class ForcedVote(RequestVote, frozen=True, array_like=True, gc=False, tag=12):
-    """Ask for a vote on the leader's orders, so voters answer although they hear that leader (dissertation 3.10)."""
+    """A request for a vote on the leader's orders. Voters answer although they hear that leader (dissertation 3.10)."""
 
 
 class VoteReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=4):
-    """Answer a `RequestVote`. Sent only once the vote is durable."""
+    """The answer to a `RequestVote`. Sent only once the vote is durable."""
 
     term: Number
     granted: bool
 
 
 class AppendEntries(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):
-    """Replicate the entries after (`prev_index`, `prev_term`) and announce the leader's commit index (Raft 5.3)."""
+    """A request to append the entries after (`prev_index`, `prev_term`), with the leader's commit index (Raft 5.3)."""
 
     term: Number
     prev_index: Number
@@ -141,7 +144,7 @@ class AppendEntries(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=
 
 
 class AppendReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=6):
-    """Answer an `AppendEntries`. Sent only once the entries are durable.
+    """The answer to an `AppendEntries`. Sent only once the entries are durable.
 
     On success, `index` is the last entry known to match the leader's log. Otherwise `index` repeats the `prev_index`
     that did not match, and the hint is the last entry of the follower's log that could.
@@ -155,7 +158,10 @@ class AppendReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=6)
 
 
 class Heartbeat(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=7):
-    """Assert leadership of `term`. `commit` never exceeds what the receiver is known to hold; `round` counts rounds."""
+    """A message that asserts leadership of `term`.
+
+    `commit` never exceeds what the receiver is known to hold; `round` counts rounds.
+    """
 
     term: Number
     commit: Number
@@ -163,14 +169,14 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=7):
 
 
 class HeartbeatReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=8):
-    """Confirm that the receiver knew of no later leader in `round`. Says nothing about the log."""
+    """A confirmation that the receiver knew of no later leader in `round`. Says nothing about the log."""
 
     term: Number
     round: Number
 
 
 class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=9):
-    """Send one chunk of an encoded `Snapshot`, whose last entry is (`index`, `index_term`) (Raft 7).
+    """One chunk of an encoded `Snapshot`, whose last entry is (`index`, `index_term`) (Raft 7).
 
     `size` and `checksum` describe the whole encoding and identify it: a transfer resumes only if they are the same.
     """
@@ -185,7 +191,7 @@ class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, gc=False, ta
 
 
 class SnapshotReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=10):
-    """Answer an `InstallSnapshot` that did not complete the snapshot: `received` is the offset expected next."""
+    """The answer to an `InstallSnapshot` that did not complete the snapshot. `received` is the offset expected next."""
 
     term: Number
     index: Number
@@ -193,7 +199,7 @@ class SnapshotReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=11):
-    """Tell the receiver to start an election at once (dissertation 3.10)."""
+    """An order to start an election at once (dissertation 3.10)."""
 
     term: Number
 
@@ -215,11 +221,11 @@ Message = (
 
 
 class OpenSession(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """Open a client session, numbered by the index of its own entry."""
+    """A request to open a client session, numbered by the index of its own entry."""
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Set the register `key`."""
+    """A request to set the register `key`."""
 
     key: str
     value: object
@@ -228,7 +234,7 @@ class Write(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Cas(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Set the register `key` to `new` if it holds `old`."""
+    """A request to set the register `key` to `new` if it holds `old`."""
 
     key: str
     old: object
@@ -238,13 +244,13 @@ class Cas(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Read(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Read the register `key`, as part of a transaction."""
+    """A request to read the register `key`, as part of a transaction."""
 
     key: str
 
 
 class Transaction(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Execute all `steps` in order and at once, or none of them if a cas does not match."""
+    """A request to execute all `steps` in order and at once, or none of them if a cas does not match."""
 
     steps: tuple[Read | Write | Cas, ...]
     session: int | None = None
@@ -255,7 +261,7 @@ Command = OpenSession | Write | Cas | Transaction
 
 
 class Hello(msgspec.Struct, frozen=True, tag_field="type", tag="hello"):
-    """Open a connection between peers: the first frame of whoever dialled.
+    """The first frame of a connection between peers, sent by whoever dialled.
 
     `to` is whom it expects: another member may have taken over the address.
     """
@@ -279,13 +285,13 @@ class Request(msgspec.Struct, frozen=True, tag_field="type", tag="request"):
 
 
 class StatusRequest(msgspec.Struct, frozen=True, tag_field="type", tag="status"):
-    """Ask a node about itself. Every node answers, in any role."""
+    """A request for a node's status. Every node answers, in any role."""
 
     id: int
 
 
 class Reply(msgspec.Struct, frozen=True, tag_field="type", tag="reply"):
-    """Answer a request. If `ok` is false, `error` is a code from the table in `errors`."""
+    """The answer to a request. If `ok` is false, `error` is a code from the table in `errors`."""
 
     id: int
     ok: bool

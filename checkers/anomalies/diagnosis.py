@@ -60,7 +60,7 @@ class Remainder(NamedTuple):
 
 
 class Diagnoser:
-    """Diagnoses the violations of one history. `fault_times` are in the unit of its operations, and ascend."""
+    """The diagnosis of the violations of one history. `fault_times` are in the unit of its operations, and ascend."""
 
     def __init__(self, source: ViolationSource, fault_times: Sequence[float] = ()) -> None:
         self._history = source.history
@@ -110,7 +110,7 @@ class Diagnoser:
 
 
 class KeyAnomalies:
-    """Classifies and removes the anomalies of one key. This base class works for any model, and names none."""
+    """The classification and removal of one key's anomalies. This base class works for any model, and names none."""
 
     def __init__(self, original: Remainder, fault_times: Sequence[float], is_lost: Callable[[Miss], bool]) -> None:
         self.original = original
@@ -310,7 +310,10 @@ def _ignores_a_write(update: Operation, ops: Sequence[Operation], initial: Hasha
 
 
 class _MapAnomalies(_ValueAnomalies):
-    """`kv` and `multi-register`. A read may also be wrong in ways that have no name, such as half of a write."""
+    """The anomalies of `kv` and `multi-register`.
+
+    A read may also be wrong in ways that have no name, such as half of a write.
+    """
 
     @cached_property
     def _is_satisfiable(self) -> Callable[[Operation], bool]:
@@ -379,7 +382,10 @@ class _CounterAnomalies(_ValueAnomalies):
 
 
 class _BankAnomalies(_ValueAnomalies):
-    """A total is wrong temporarily if a read sees half of a transfer, and permanently if the other half is lost."""
+    """The anomalies of a bank.
+
+    A total is wrong temporarily if a read sees half of a transfer, and permanently if the other half is lost.
+    """
 
     def _sum_read(self, read: Operation) -> object:
         """Return the total that the read saw, or None if its result is not a collection of amounts."""
@@ -422,7 +428,10 @@ class _BankAnomalies(_ValueAnomalies):
 
 
 class _SetAnomalies(KeyAnomalies):
-    """One read of a set may show several anomalies, so they belong to elements and not to reads."""
+    """The anomalies of a set.
+
+    One read of a set may show several anomalies, so they belong to elements and not to reads.
+    """
 
     def _find_misses(self) -> Sequence[Miss]:
         return list(find_set_misses([op for op in self.original.ops if not _is_malformed(op)]))
@@ -530,7 +539,7 @@ class _SetAnomalies(KeyAnomalies):
 
 
 class _QueueAnomalies(KeyAnomalies):
-    """Queues and stacks. Anomalies of single values are those of Jepsen's `total-queue` checker."""
+    """The anomalies of queues and stacks. Anomalies of single values are those of Jepsen's `total-queue` checker."""
 
     @cached_property
     def _names(self) -> dict[Hashable, AnomalyName]:

@@ -30,7 +30,7 @@ LITERALS = {"": None, "null": None, "nil": None, "none": None, "true": True, "fa
 
 
 class NumberCells:
-    """Watches the numbers among the keys and values of one file, or turns them into strings if `as_text`."""
+    """The numbers among the keys and values of one file. They are watched, or turned into strings if `as_text`."""
 
     def __init__(self, as_text: bool) -> None:
         self._as_text = as_text

@@ -164,7 +164,7 @@ def open_binary(
 
 
 class _PipeReader(io.RawIOBase):
-    """Reads the raw bytes of a file or pipe. It waits for a pipe only until the time budget runs out."""
+    """A stream of the raw bytes of a file or pipe. It waits for a pipe only until the time budget runs out."""
 
     def __init__(self, path: Path | str, source: str, meter: Meter, copy: PipeCopy | None) -> None:
         is_stdin = source == STANDARD_INPUT
@@ -203,7 +203,7 @@ class _PipeReader(io.RawIOBase):
 
 
 class _Uncompressed(io.RawIOBase):
-    """Exposes the unread bytes of a buffered reader as a raw stream."""
+    """A raw stream of the unread bytes of a buffered reader."""
 
     def __init__(self, reader: "io.BufferedReader[Any]") -> None:
         self._reader = reader
@@ -216,7 +216,7 @@ class _Uncompressed(io.RawIOBase):
 
 
 class _CarriageReturnsAsNewlines(_Uncompressed):
-    """Translates the line ends that some spreadsheets on macOS still write."""
+    """A stream that translates the line ends that some spreadsheets on macOS still write."""
 
     def readinto(self, buffer: "WriteableBuffer") -> int:
         view = memoryview(buffer)[: super().readinto(buffer)]
@@ -255,7 +255,10 @@ def _create_zstd_codec(source: str) -> _Codec:
 
 
 class _Decompressor(io.RawIOBase):
-    """Decompresses a file member by member. Raises HistoryError as soon as the compression ratio exceeds its limit."""
+    """A stream that decompresses a file member by member.
+
+    It raises HistoryError as soon as the compression ratio exceeds its limit.
+    """
 
     def __init__(self, file: "io.BufferedReader[Any]", source: str, limits: FileLimits, codec: _Codec) -> None:
         self._file = file

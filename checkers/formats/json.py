@@ -56,7 +56,7 @@ def _split_objects(lines: Iterable[bytes], source: str, limits: FileLimits) -> I
 
 
 class _Splitter:
-    """Finds where objects begin and end, without parsing their contents."""
+    """A scanner that finds where objects begin and end, without parsing their contents."""
 
     def __init__(self, source: str, limits: FileLimits) -> None:
         self._source = source

@@ -114,7 +114,7 @@ def _is_complete_line(line: bytes) -> bool:
 
 
 class _NativeDecoder:
-    """Decodes lines that splitbrain itself has written."""
+    """A decoder of lines that splitbrain itself has written."""
 
     def __init__(self, source: str, limits: FileLimits) -> None:
         self.source = source
@@ -173,7 +173,7 @@ class _NativeDecoder:
 
 
 class _MappingDecoder(_NativeDecoder):
-    """Decodes lines that any program has written.
+    """A decoder of lines that any program has written.
 
     A line with a new field goes through the `FieldMapper`. The typed decoder is then rebuilt, so that similar lines
     take the fast path.

@@ -110,7 +110,7 @@ def _find_time_problem(recording: Recording, pairs: Pairs) -> str:
 
 
 class TimeOrder:
-    """Orders events by time. Operations that share an endpoint are concurrent, unless they belong to one process.
+    """The order of events by time. Operations that share an endpoint are concurrent, unless they belong to one process.
 
     A history can express this for only one process per timestamp: with two, one process would have to return before the
     other calls. So unless `is_exact` is true, the real order lies between `relaxed_history` and `strict_history`.

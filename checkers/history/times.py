@@ -16,7 +16,7 @@ MIN_WALL_CLOCK_NS = 10**15
 
 
 class TimeSpan(NamedTuple):
-    """When a run began and when its last operation was called, in the unit of its times; 0 if unknown."""
+    """The times at which a run began and its last operation was called, in the unit of its times; 0 if unknown."""
 
     start: float = 0
     last: float = 0
@@ -26,7 +26,7 @@ UNKNOWN_SPAN = TimeSpan()
 
 
 class TimeFormatter:
-    """Formats the times of a group of operations, or their line numbers if any time is missing.
+    """A formatter of the times of a group of operations, or of their line numbers if any time is missing.
 
     `unit` is appended to the title of a table, and `suffix` to a single time. Both are "" if the unit is unknown.
     """

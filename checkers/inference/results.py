@@ -32,7 +32,7 @@ EMPTY_REPLIES = ("", (), Map({}))  # such as the zero values of Go
 
 
 class _Replies:
-    """The distinct results of the successful updates of one name, and those that do not repeat the argument."""
+    """The distinct results of the successful updates of one name, and the results that do not repeat the argument."""
 
     def __init__(self) -> None:
         self.all: set[object] = set()

@@ -86,7 +86,7 @@ def _raise_misuse(returned: str) -> NoReturn:
 
 
 class _TypedState:
-    """Wraps a state so that a set keeps it apart from equal states of other types, such as True and 1."""
+    """A wrapper of a state, so that a set keeps it apart from equal states of other types, such as True and 1."""
 
     __slots__ = ("key", "state")
 

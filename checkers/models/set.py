@@ -160,7 +160,7 @@ Hooks(
 
 
 class ElementPair(Struct, frozen=True):
-    """Identifies the projection of a set onto two elements."""
+    """The name of the projection of a set onto two elements."""
 
     elements: frozenset[Hashable]
 

@@ -29,7 +29,7 @@ def order_with_removes(operations: Sequence[Operation], initial: Members) -> lis
 
 
 class _Moves:
-    """Lists the ways to continue in the history of one set. Operations are known by their index."""
+    """The ways to continue in the history of one set. Operations are known by their index."""
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         self._operations = operations

@@ -30,7 +30,7 @@ Store = frozenset[tuple[State, Any]]
 
 
 class TransactionStep(NamedTuple):
-    """`action` is r, w or append. The value of a read is UNSET if it is not known."""
+    """One step of a transaction. `action` is r, w or append. The value of a read is UNSET if it is not known."""
 
     action: str
     key: State

@@ -183,7 +183,7 @@ def probe_step(model: Model, operations: Sequence[Operation], states: Iterable[S
 
 
 class _Thawer:
-    """Converts the frozen values of an operation back to the form that the user recorded, with a cache."""
+    """A cached converter from the frozen values of an operation back to the form that the user recorded."""
 
     def __init__(self) -> None:
         self._cache: dict[int, tuple[Operation, Operation]] = {}

@@ -21,7 +21,10 @@ WHY = "the model requires no linearization"
 
 
 class _Checker(NamedTuple):
-    """If `find` yields no finding, `claim` holds. It stops at a key's first violation, unless it `finds_all` kinds."""
+    """The checker of one property.
+
+    If `find` yields no finding, `claim` holds. It stops at a key's first violation, unless it `finds_all` kinds.
+    """
 
     find: Callable[[History, Model], Iterator[Finding | Caveat]]
     claim: str

@@ -106,7 +106,7 @@ def _find_cycle(history: History, logs: Logs) -> Contradiction | None:
 
 
 class _LogCheck:
-    """The check of one log. Each step relies on the earlier ones having found nothing."""
+    """The check of one log. Each step relies on the earlier steps having found nothing."""
 
     def __init__(self, history: History, logs: Logs, log: Log, proofs: dict[int, Poll]) -> None:
         self._history = history

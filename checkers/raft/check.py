@@ -154,7 +154,7 @@ def _quote_records(traces: Traces, places: Sequence[int]) -> tuple[str, ...]:
 
 
 class TraceGaps:
-    """Tracks which kinds of records and which optional fields the traces contain."""
+    """A record of which kinds of records and which optional fields the traces contain."""
 
     def __init__(self, nodes: Collection[str]) -> None:
         self._kinds: set[str] = set()

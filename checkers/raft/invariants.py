@@ -17,7 +17,7 @@ _KINDS_WITH_COMMITTED_ENTRY = ("commit", "snapshot_install")
 
 
 class Rules:
-    """Checks records in the order of `Traces.open`, and passes violations to the cluster's `report`."""
+    """The rules, which check records in the order of `Traces.open`, and pass violations to the cluster's `report`."""
 
     def __init__(self, cluster: ClusterState) -> None:
         self._terms = terms = TermStarts()

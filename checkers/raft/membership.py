@@ -7,7 +7,7 @@ from splitbrain.checkers.raft.violations import Finding
 
 
 class Membership:
-    """Checks the records that name a configuration."""
+    """The rules for the records that name a configuration."""
 
     def __init__(self, cluster: ClusterState, terms: TermStarts, elections: Elections) -> None:
         self._cluster = cluster

@@ -10,7 +10,10 @@ from splitbrain.checkers.raft.violations import Finding
 
 
 class StateMachines:
-    """Tracks the applied entries and the commit times, and checks the records about state machines and clients."""
+    """The rules for the records about state machines and clients.
+
+    They track the applied entries and the commit times.
+    """
 
     def __init__(
         self, cluster: ClusterState, terms: TermStarts, elections: Elections, replication: Replication

@@ -51,7 +51,7 @@ _MAX_LIST_LENGTH = 6
 
 
 class ProofBuilder:
-    """Builds the anomalies of one history. Parameters called `read` and `write` are step numbers in its table."""
+    """A builder of the anomalies of one history. Parameters called `read` and `write` are step numbers in its table."""
 
     append_verb = "appended"
 

@@ -141,7 +141,7 @@ def _find_levels_without_their_order(history: History, levels: Sequence[Level]) 
 
 
 class _LevelChecker:
-    """Decides every level on construction, collecting a witness or an anomaly for each."""
+    """A checker that decides every level on construction, collecting a witness or an anomaly for each."""
 
     def __init__(self, model: str, transactions: Transactions, requested: RequestedLevel, meter: Meter) -> None:
         self._model = model

@@ -143,7 +143,7 @@ def _split_step(step: TransactionStep, tree: _RowTree, single_rows: Iterable[Sta
 
 
 class PredicateProofs(ProofBuilder):
-    """Builds anomalies that have Adya's names for predicates, and that cite inserts and selects."""
+    """A builder of anomalies that have Adya's names for predicates, and that cite inserts and selects."""
 
     append_verb = "inserted"
 

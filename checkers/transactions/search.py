@@ -36,7 +36,7 @@ class _Reason:
 
 
 class VersionOrderSearch:
-    """Reorders the nodes of an acyclic `LevelGraph` in place until the writes of every key are ordered."""
+    """A search for the order of the writes of every key. It reorders the nodes of an acyclic `LevelGraph` in place."""
 
     def __init__(self, graph: LevelGraph, meter: Meter) -> None:
         self._graph = graph

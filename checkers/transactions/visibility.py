@@ -32,7 +32,7 @@ class _Obligation(NamedTuple):
 
 
 class AtomicVisibility:
-    """Extends the acyclic `graph` of ww and wr dependencies by the orders of writes that its level requires."""
+    """An extension of the acyclic `graph` of ww and wr dependencies by the orders of writes that its level requires."""
 
     def __init__(self, graph: LevelGraph) -> None:
         self.graph = graph

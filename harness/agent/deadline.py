@@ -68,7 +68,10 @@ def scale_to_load(seconds: float) -> float:
 
 
 class Deadline:
-    """Passes after `seconds` without progress, or after `bound_s` in all. Check it at least every `poll_s`."""
+    """A deadline that passes after `seconds` without progress, or after `bound_s` in all.
+
+    Check it at least every `poll_s`.
+    """
 
     def __init__(self, seconds: float, slowdown: Slowdown = read_load, bound_s: float | None = None) -> None:
         self.seconds = seconds

@@ -14,7 +14,7 @@ _PERIOD_S = 1.0
 
 
 class Heartbeat:
-    """Watches the thread that creates it.
+    """A heartbeat that watches the thread that creates it.
 
     A thread that is blocked, as on a frozen file system, gets no beats. One that polls a `Deadline` does, so the
     harness waits for that deadline's more precise error.

@@ -91,7 +91,7 @@ def find_matches(lines: Iterable[bytes], patterns: Collection[str]) -> dict[str,
 
 
 class LogFollower:
-    """Finds matching lines in what is appended to a log, which need not exist."""
+    """A follower that finds matching lines in what is appended to a log, which need not exist."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -118,7 +118,7 @@ class LogFollower:
 
 
 class TraceFollower:
-    """Reads what is appended to the file, which need not exist."""
+    """A reader of what is appended to a trace file, which need not exist."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -89,7 +89,7 @@ def list_profiles(cell: Cell) -> set[str | None]:
 
 
 class PointProgress:
-    """Follows which of the crash points that the runs of a campaign have seen are left to hit."""
+    """A record of which of the crash points that the runs of a campaign have seen are left to hit."""
 
     def __init__(self, cells: Iterable[Cell]) -> None:
         self._missing_runs = Counter({cell: len(list_profiles(cell)) for cell in cells})

@@ -21,7 +21,7 @@ _ARTEFACTS = (ARTEFACT, RESULTS, "job.json")
 
 
 class FailureHook:
-    """Calls the command once per signature, so that a bug found a hundred times is reported once."""
+    """A hook that calls the command once per signature, so that a bug found a hundred times is reported once."""
 
     def __init__(self, store: Path, command: str | None) -> None:
         self._store = store

@@ -51,7 +51,7 @@ class FaultEntry(msgspec.Struct, frozen=True, tag="entry", tag_field="line"):
 
 
 class UndoneEntry(msgspec.Struct, frozen=True, tag="strike", tag_field="line"):
-    """Records that the fault with this number has been undone."""
+    """A record that the fault with this number has been undone."""
 
     number: Count
 

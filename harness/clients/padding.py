@@ -148,7 +148,7 @@ def _describe_difference(sent: str, stored: str) -> str:
 
 
 class PaddedClient:
-    """Implements `clients.base.Client` for registers of integers, with a client whose registers hold strings."""
+    """A `clients.base.Client` for registers of integers, which wraps a client whose registers hold strings."""
 
     def __init__(self, client: Client, padding: Padding) -> None:
         self._client = client

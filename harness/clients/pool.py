@@ -27,7 +27,7 @@ _KILL_WAIT_S = 5.0
 
 
 class ClientPool:
-    """Starts processes of the command as they are needed, until `close`."""
+    """A pool that starts processes of the command as they are needed, until `close`."""
 
     def __init__(self, command: ClientCommand, get_startup_timeout_s: Callable[[], float]) -> None:
         self.command = command
@@ -141,7 +141,7 @@ async def _wait_for_all(futures: Sequence[asyncio.Future[None]], timeout_s: floa
 
 
 class PooledClient:
-    """Implements `clients.base.Client` with a process, which it takes from `idle` if possible and returns there."""
+    """A `clients.base.Client` that uses a process, which it takes from `idle` if possible and returns there."""
 
     def __init__(
         self, pool: ClientPool, idle: list[ClientProcess], plan: Callable[[], Launch], node: Node, timeout_s: float

@@ -75,7 +75,7 @@ class _Reply(msgspec.Struct, frozen=True):
 
 
 class ClientGone(Indefinite):
-    """The process has missed a timeout, exited or broken the protocol, and has been killed."""
+    """An error for a process that has missed a timeout, exited or broken the protocol, and has been killed."""
 
 
 class ClientProcess(asyncio.SubprocessProtocol):

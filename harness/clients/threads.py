@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 
 class WakeQueue:
-    """Wakes threads one after the other: each wakes the next as soon as it runs.
+    """A queue that wakes threads one after the other: each wakes the next as soon as it runs.
 
     Only one thread runs Python at a time. Threads that are woken together go back to sleep until they get the
     interpreter lock, and these context switches can cost as much as the operations.
@@ -88,7 +88,10 @@ class ThreadQueue(Generic[T]):
 
 
 class Inbox:
-    """Runs callbacks from any thread on an event loop, in order. The loop is woken once for all that are waiting."""
+    """An inbox that runs callbacks from any thread on an event loop, in order.
+
+    The loop is woken once for all that are waiting.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, wake_queue: WakeQueue) -> None:
         self.loop = loop
@@ -158,7 +161,7 @@ class Reply:
 
 
 class ReplyTimer:
-    """Times out one reply at a time.
+    """A timer that times out one reply at a time.
 
     Nearly all replies arrive in time, so they share a timer, which is set again only if one is awaited when it fires.
     """
@@ -328,7 +331,7 @@ def _to_ordinary_exception(error: BaseException) -> Exception:
 
 
 class TimedCoroutine:
-    """Runs a coroutine and measures its longest step between two suspensions, during which it blocks its loop."""
+    """A coroutine that measures its longest step between two suspensions, during which it blocks its loop."""
 
     def __init__(self, call: Callable[[], Awaitable[Any]], reply: Reply) -> None:
         self._call = call
@@ -389,7 +392,9 @@ class TimedCoroutine:
 
 
 class ClientLoops:
-    """Decides on which loop each client runs, and waits for the clients that are being closed.
+    """The clients' event loops.
+
+    This class decides on which loop each client runs, and waits for the clients that are being closed.
 
     Creating it sets the threshold of this process's garbage collector to `_GC_THRESHOLD`, until `finish`.
     """

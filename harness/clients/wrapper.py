@@ -38,11 +38,11 @@ NO_CLIENT = "client"
 
 
 class BrokenClients(EnvironmentFailure):
-    """All clients fail with a programming error, so there is nothing to test."""
+    """An error for a run in which all clients fail with a programming error, so that there is nothing to test."""
 
 
 class _Streak:
-    """Counts calls for as long as all of them, from the first on, raise the same kind of programming error."""
+    """A count of calls for as long as all of them, from the first on, raise the same kind of programming error."""
 
     def __init__(self) -> None:
         self._kinds: set[type[Exception] | None] = set()
@@ -58,7 +58,7 @@ class _Streak:
 
 
 class EarlyErrorDetector:
-    """Tracks the first calls of all clients, both overall and per method."""
+    """A detector that tracks the first calls of all clients, both overall and per method."""
 
     def __init__(self) -> None:
         self._all = _Streak()
@@ -95,7 +95,7 @@ class UnrecordableResult(Indefinite):
 
 
 class UserClient:
-    """Implements `clients.base.Client` by calling the methods of the object that `new` returns.
+    """A `clients.base.Client` that calls the methods of the object that `new` returns.
 
     An exception of one of the `definite` types proves that the operation did not take effect. Any other exception, or a
     timeout, leaves it indeterminate. The object may then be out of sync with its node, so the next call creates a new

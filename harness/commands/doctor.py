@@ -47,7 +47,10 @@ _PROGRAM_SIMULATOR = "program simulator"
 
 
 class Missing(Exception):  # noqa: N818 - a finding, not an error
-    """A requirement is not met. The message says what was found instead; `remedy` overrides the default advice."""
+    """An error for a requirement that is not met.
+
+    The message says what was found instead; `remedy` overrides the default advice.
+    """
 
     def __init__(self, found: str, remedy: str = "") -> None:
         super().__init__(found)

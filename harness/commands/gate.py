@@ -115,7 +115,7 @@ class GateResult(NamedTuple):
 
 
 class GateRunner:
-    """Evaluates the gate for a campaign, and reports the decision.
+    """An evaluator of the gate for a campaign, which reports the decision.
 
     The constructor raises `UsageError` for invalid options, so that they are rejected before the campaign runs.
     """

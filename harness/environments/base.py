@@ -93,7 +93,10 @@ class Obstacle(NamedTuple):
 
 
 class Doubt(NamedTuple):
-    """Why the clients of even a correct system may get wrong answers or none. If it `reaches_nodes`, those may fail."""
+    """Why the clients of even a correct system may get wrong answers or none.
+
+    If it `reaches_nodes`, the nodes may fail.
+    """
 
     reason: str
     reaches_nodes: bool

@@ -58,7 +58,10 @@ class Crash(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeState(NamedTuple):
-    """`exits` counts those that the harness did not cause. A node `is_upgraded` if it next starts the new version."""
+    """The state of a node's processes.
+
+    `exits` counts the exits that the harness did not cause. A node `is_upgraded` if it next starts the new version.
+    """
 
     is_running: bool
     exits: int
@@ -72,7 +75,10 @@ class _Saved(msgspec.Struct, frozen=True):
 
 
 class CrashRecorder:
-    """`save(node, number, with_data)` copies the data and returns the operations; `fetch` writes a copy to a path."""
+    """A recorder of the nodes' disks at each crash.
+
+    `save(node, number, with_data)` copies the data and returns the operations; `fetch` writes a copy to a path.
+    """
 
     def __init__(
         self,

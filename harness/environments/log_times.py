@@ -11,7 +11,7 @@ from splitbrain.harness.safety.untrusted import Count, Integer
 
 
 class LogTimes(msgspec.Struct, frozen=True):
-    """Times are in nanoseconds on the history's clock.
+    """The times of a node's log lines, starts and exits. Times are in nanoseconds on the history's clock.
 
     `logs` has, by the name of each fetched log, pairs of a time and how many bytes had been printed by then. The status
     of an exit is -N after signal N.

@@ -129,7 +129,10 @@ class Sequential(Struct, frozen=True):
 
 
 class _Sequence(Struct, frozen=True):
-    """A `Sequential` whose generator at `position` has become `current`. A step does not copy those that remain."""
+    """A `Sequential` whose generator at `position` has become `current`.
+
+    A step does not copy the generators that remain.
+    """
 
     current: Generator
     generators: tuple[Generator, ...]

@@ -35,7 +35,7 @@ class Later(Struct, frozen=True):
 
 
 class Pending(Enum):
-    """Nothing is due until some event takes place."""
+    """A generator's answer that nothing is due until some event takes place."""
 
     PENDING = "pending"
 

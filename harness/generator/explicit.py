@@ -40,7 +40,7 @@ def scheduled_generator(operations: Iterable[ScheduledOperation], origin_ns: int
 
 
 class _Scheduled(Struct, frozen=True):
-    """The operations from `position` on, and earlier ones that are `waiting` for their clients."""
+    """The operations from `position` on, and earlier operations that are `waiting` for their clients."""
 
     operations: Operations
     origin_ns: int

@@ -40,11 +40,11 @@ class Completion(Struct, frozen=True):
 
 
 class Wait:
-    """There is nothing to do until an operation completes."""
+    """The interpreter's answer that there is nothing to do until an operation completes."""
 
 
 class Done:
-    """The generator is exhausted, and no operation is in flight."""
+    """The interpreter's answer that the generator is exhausted, and no operation is in flight."""
 
 
 NextStep = Event | Later | Wait | Done

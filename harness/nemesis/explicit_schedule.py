@@ -193,7 +193,7 @@ class TimedOperations(Struct, frozen=True):
 
 
 class _ExtensibleLimit(Struct, frozen=True):
-    """Runs a generator to its time limit, and beyond it until `may_end()`."""
+    """A generator that runs another to its time limit, and beyond it until `may_end()`."""
 
     limited: TimeLimit
     may_end: Callable[[], bool]

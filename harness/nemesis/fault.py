@@ -50,7 +50,9 @@ class About(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct):
-    """A subclass is a type of fault (a Jepsen nemesis package); an instance is a request for one such fault.
+    """The base class of faults.
+
+    A subclass is a type of fault (a Jepsen nemesis package); an instance is a request for one such fault.
 
     The fields of a subclass are the keys of its `choices` and `parameters`. A fault may have several variants, which
     its `kind` choice selects: `disk:slow`, `disk:full`.

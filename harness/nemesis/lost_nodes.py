@@ -11,7 +11,10 @@ _LOOK_INTERVAL_NS = 1_000_000_000
 
 
 class LostNodes:
-    """Watches the nodes for which one wait hopes. Without `failover_s`, it never gives up, as in early revisions."""
+    """A watch over the nodes for which one wait hopes.
+
+    Without `failover_s`, it never gives up, as in early revisions.
+    """
 
     def __init__(self, cluster: Cluster, nodes: Sequence[Node], failover_s: float | None) -> None:
         """`failover_s` is how long the remaining nodes get to take over from those that are lost."""

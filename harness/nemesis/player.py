@@ -90,7 +90,7 @@ class Script(Struct, frozen=True):
 
 
 class Miss(Struct, frozen=True):
-    """The wait at `index` held no node. `contexts` are those in which nodes passed its point meanwhile."""
+    """A wait, at `index`, that held no node. `contexts` are the contexts in which nodes passed its point meanwhile."""
 
     script: Script
     index: int
@@ -117,14 +117,17 @@ class Played(Struct):
 
 
 class Updates(Struct, frozen=True):
-    """Each call returns a function that says whether such an operation has been invoked and has succeeded since."""
+    """The means to watch the clients' updates.
+
+    Each call returns a function that says whether such an operation has been invoked and has succeeded since.
+    """
 
     watch_any: Callable[[], Callable[[], bool]]
     watch_deletes: Callable[[], Callable[[], bool]]
 
 
 class ScenarioPlayer:
-    """Plays scripts until `close` is called. Once `is_cancelled()` is true, no further step begins.
+    """A player of scripts, until `close` is called. Once `is_cancelled()` is true, no further step begins.
 
     `patterns` are those of all log lines that a step may wait for. `find_fault` returns the fault of a `start` step.
     `recovery_s` is the recovery timeout. If the player `notices_exits`, it does not wait for nodes that are gone.

@@ -59,7 +59,10 @@ _QUIET_S = 2.0
 
 
 class Deadlines(Struct, frozen=True):
-    """When the last fault may begin, when all faults end, and how much longer an unproved one may last."""
+    """The deadlines of a schedule.
+
+    They say when the last fault may begin, when all faults end, and how much longer an unproved fault may last.
+    """
 
     last_begin_ns: int
     end_ns: int
@@ -219,7 +222,7 @@ def build_cycle(fault: RecurringFault, *alternatives: RecurringFault) -> Cycle:
 
 
 class Interleaved(Struct, frozen=True):
-    """Interleaves the cycles of all fault types, most overdue operation first.
+    """A generator that interleaves the cycles of all fault types, most overdue operation first.
 
     The nemesis performs one operation at a time, and may wait a long time for a leader. In random order, some faults
     would last far too long and some types would never occur. No fault starts while another is unproved, since an
@@ -294,7 +297,7 @@ def fault_generator(
 
 
 class UntilProved(Struct, frozen=True):
-    """Runs a generator for `seconds`, and then until there is evidence of every active fault.
+    """A generator that runs another for `seconds`, and then until there is evidence of every active fault.
 
     Most faults produce evidence only while clients are running. The run is also extended for the faults of each type
     that are still `missing`: by `Deadlines.patience_ns`, which starts again at `progress_ns` if adaptive.

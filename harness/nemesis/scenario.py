@@ -59,7 +59,7 @@ _FORMS = (
 
 
 class Wait(Struct, frozen=True):
-    """Let the clients work for a while."""
+    """A step that lets the clients work for a while."""
 
     seconds: float
 
@@ -68,7 +68,7 @@ class Wait(Struct, frozen=True):
 
 
 class WaitForLog(Struct, frozen=True):
-    """Wait until one of the nodes logs a line that matches the pattern, but at most for `seconds`."""
+    """A step that waits until one of the nodes logs a line that matches the pattern, but at most for `seconds`."""
 
     seconds: float
     roles: Roles
@@ -79,7 +79,7 @@ class WaitForLog(Struct, frozen=True):
 
 
 class WaitForPoint(Struct, frozen=True):
-    """Wait until one of the nodes is held at a crash point that matches the pattern.
+    """A step that waits until one of the nodes is held at a crash point that matches the pattern.
 
     With `while_starting`, give up soon after the nodes have begun to answer. A first step then means their first start.
     `context` is a pattern for the context of the call, which tells the calls at one point apart.
@@ -99,7 +99,7 @@ class WaitForPoint(Struct, frozen=True):
 
 
 class WaitForLeader(Struct, frozen=True):
-    """Wait until a node leads that the last `start` step has spared."""
+    """A step that waits until a node leads that the last `start` step has spared."""
 
     seconds: float
 
@@ -108,7 +108,7 @@ class WaitForLeader(Struct, frozen=True):
 
 
 class WaitForUpdate(Struct, frozen=True):
-    """Wait until an update that is invoked from now on succeeds.
+    """A step that waits until an update that is invoked from now on succeeds.
 
     With `is_first`, what the nodes have written in their first start is durable only if they have synced it.
     """
@@ -121,7 +121,7 @@ class WaitForUpdate(Struct, frozen=True):
 
 
 class Start(Struct, frozen=True):
-    """Start the fault of `spec`. Without `roles`, it chooses its targets as it does in a random schedule.
+    """A step that starts the fault of `spec`. Without `roles`, it chooses its targets as it does in a random schedule.
 
     An operator's action can start `in_background`: the next steps then do not wait until it has been carried out.
     """
@@ -137,7 +137,7 @@ class Start(Struct, frozen=True):
 
 
 class Stop(Struct, frozen=True):
-    """End an active fault."""
+    """A step that ends an active fault."""
 
     fault: str
 
@@ -146,7 +146,10 @@ class Stop(Struct, frozen=True):
 
 
 class BeginToStop(Struct, frozen=True):
-    """Call `stop` of the custom fault in the background, so that the steps until its `Stop` can interrupt that too."""
+    """A step that calls `stop` of the custom fault in the background.
+
+    The steps until its `Stop` can then interrupt that too.
+    """
 
     fault: str
 
@@ -155,7 +158,10 @@ class BeginToStop(Struct, frozen=True):
 
 
 class EndWorkload(Struct, frozen=True):
-    """Let the clients rest until the final reads of the round. With `after_delete`, first wait briefly for a delete."""
+    """A step that lets the clients rest until the final reads of the round.
+
+    With `after_delete`, first wait briefly for a delete.
+    """
 
     after_delete: bool = False
 
@@ -164,7 +170,7 @@ class EndWorkload(Struct, frozen=True):
 
 
 class NextRound(Struct, frozen=True):
-    """End the round here. The next round has the steps that follow."""
+    """A step that ends the round. The next round has the steps that follow."""
 
 
 NEXT_ROUND: Final = "next round"

@@ -61,7 +61,7 @@ _PREFERRED_KIND_PROBABILITY = 0.5
 
 
 class TriggerScheduler:
-    """Injects the triggered faults of a run that starts now.
+    """A scheduler that injects the triggered faults of a run that starts now.
 
     A fault that is still unproved at the time limit stays active until the run heals all faults. So does any fault
     once `has_ended_early()` is true.

@@ -29,7 +29,7 @@ _STALE_LINE_NS = 500_000_000
 
 
 class TraceWatcher:
-    """Watches trace events from the first call of `wait_for_trigger` until `close`."""
+    """A watcher of trace events from the first call of `wait_for_trigger` until `close`."""
 
     def __init__(self, environment: FaultActions, random: Random) -> None:
         self._environment = environment
@@ -113,7 +113,7 @@ def _trigger_probabilities(event_filter: str) -> dict[str, float]:
 
 
 class LogWatcher:
-    """Watches for the lines that match a set of patterns, from its creation until `close`."""
+    """A watcher of the lines that match a set of patterns, from its creation until `close`."""
 
     def __init__(self, environment: FaultActions, patterns: Collection[str]) -> None:
         self._environment = environment
@@ -160,7 +160,7 @@ class LogWatcher:
 
 
 class PointWatcher:
-    """Has one node at a time held at a crash point. Its methods raise `EnvironmentFailure`."""
+    """A watcher that has one node at a time held at a crash point. Its methods raise `EnvironmentFailure`."""
 
     def __init__(self, environment: FaultActions, random: Random) -> None:
         self._environment = environment

@@ -38,7 +38,10 @@ _PENDING_UNDO_TIMEOUT_S = 10.0
 
 
 class Nemesis:
-    """Executes nemesis operations. An operation completes with an error if its fault cannot be applied or undone."""
+    """The worker that executes nemesis operations.
+
+    An operation completes with an error if its fault cannot be applied or undone.
+    """
 
     def __init__(
         self,

@@ -25,11 +25,11 @@ T_contra = TypeVar("T_contra", contravariant=True)
 
 
 class ConnectFailed(Exception):  # noqa: N818
-    """No connection was made, so nothing was sent: the operation certainly did not happen."""
+    """An error for a connection that was not made. Nothing was sent, so the operation certainly did not happen."""
 
 
 class CallFailed(Exception):  # noqa: N818
-    """The request may have been delivered, but no reply came: the operation may have happened."""
+    """An error for a request that may have been delivered, but got no reply: the operation may have happened."""
 
 
 class Connection(Protocol):
@@ -67,7 +67,7 @@ class Origin(msgspec.Struct, frozen=True):
 
 
 class Runtime(ABC):
-    """Time and tasks: asyncio on real time, or the simulator's event loop."""
+    """A provider of time and tasks: asyncio on real time, or the simulator's event loop."""
 
     is_simulated: ClassVar[bool] = False
     """Whether time is virtual, so that the seed determines the whole run."""
@@ -131,7 +131,7 @@ class Runtime(ABC):
 
 
 class Connections(Runtime):
-    """Opens connections from clients to nodes."""
+    """A source of connections from clients to nodes."""
 
     nodes: tuple[Node, ...]
 

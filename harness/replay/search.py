@@ -24,7 +24,10 @@ class SeedSearch(NamedTuple):
 
 
 class _OutOfTime(BaseException):
-    """The budget of a search is spent. An `except Exception` in the interrupted run must not catch this."""
+    """An exception that ends a run when the budget of its search is spent.
+
+    An `except Exception` in the interrupted run must not catch this.
+    """
 
 
 def search_seeds(

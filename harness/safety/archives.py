@@ -39,7 +39,7 @@ _MALFORMED = "it has a damaged or unsupported header"
 
 
 class _BadArchiveError(Exception):
-    """The message is a clause about the archive."""
+    """An error for an archive that cannot be used. The message is a clause about the archive."""
 
 
 def find_archive_problem(path: Path) -> str | None:

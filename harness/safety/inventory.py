@@ -32,7 +32,10 @@ _PLACEHOLDER = r"\$[A-Z_\d]+|\$[a-z_]+|\$[({]\w.*|\{[\w.\[\]'\"()!]*\}.*|\{\{.*\
 
 
 class Inventory:
-    """Add the sources from the outside in: a value that the adapter took from the shell then has the shell's name."""
+    """The values that a bug report must not show.
+
+    Add the sources from the outside in: a value that the adapter took from the shell then has the shell's name.
+    """
 
     def __init__(self) -> None:
         self.values: list[Value] = []

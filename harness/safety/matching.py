@@ -43,7 +43,7 @@ class Match(NamedTuple):
 
 
 class Matcher:
-    """Of values that match at the same place, the earlier one comes first."""
+    """A matcher of many values at once. Of values that match at the same place, the earlier value comes first."""
 
     def __init__(self, values: Iterable[Value]) -> None:
         self._ranks = {value: rank for rank, value in enumerate(values)}

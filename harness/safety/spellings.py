@@ -86,7 +86,7 @@ def list_encodings(value: str) -> list[str]:
 
 
 class Finder:
-    """Finds the beginnings of a value, or its endings. The value must have no white space around it."""
+    """A search for the beginnings of a value, or for its endings. The value must have no white space around it."""
 
     def __init__(self, value: str, *, from_end: bool = False) -> None:
         self.value = value

@@ -64,7 +64,7 @@ Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e11)]
 
 
 class BadRecord(UsageError):  # noqa: N818 - as its base class
-    """A file is not a valid record. `reason` does not repeat its path."""
+    """An error for a file that is not a valid record. `reason` does not repeat its path."""
 
     def __init__(self, path: Path, reason: str) -> None:
         super().__init__(f"{short(str(path), 500)}: {reason}")
@@ -72,11 +72,11 @@ class BadRecord(UsageError):  # noqa: N818 - as its base class
 
 
 class SchemaMismatch(BadRecord):
-    """The file is valid JSON but does not match the schema, perhaps because another version wrote it."""
+    """An error for valid JSON that does not match the schema, perhaps because another version wrote it."""
 
 
 class MissingRecord(BadRecord):
-    """The file does not exist."""
+    """An error for a file that does not exist."""
 
 
 def read(path: Path, *, max_bytes: int | None = None, follow: bool = False) -> bytes:

@@ -42,7 +42,9 @@ def measure_cpu_s(has_programs: bool) -> float:
 
 
 class WorkerPool:
-    """Up to `jobs` processes. `problems` describes the calls that crashed or hung, but not those out of CPU time.
+    """A pool of up to `jobs` processes.
+
+    `problems` describes the calls that crashed or hung, but not the calls that ran out of CPU time.
 
     `refusals` has the message of each `RefusedError`.
     """

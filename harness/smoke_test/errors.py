@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class StepFailed(Exception):  # noqa: N818 - a finding
-    """The adapter has a problem. The message describes it and says how to fix it."""
+    """An error for a problem of the adapter. The message describes it and says how to fix it."""
 
 
 class StepSkipped(Exception):  # noqa: N818 - a finding

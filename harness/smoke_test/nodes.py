@@ -63,7 +63,7 @@ class _Diagnosis(NamedTuple):
 
 
 class _StartupWatcher:
-    """Watches a starting cluster for mistakes in the adapter.
+    """A watcher that looks for mistakes in the adapter while a cluster starts.
 
     A node that listens on other ports, or knows no leader, may just be starting. That is reported
     only at the startup timeout.

@@ -31,7 +31,7 @@ from splitbrain.harness.workloads import WORKLOADS
 
 
 class StepOutcome(StrEnum):
-    """The outcome of a step. The values are those of `--json`."""
+    """The outcome of a step. The values are the words in `--json`."""
 
     RIGHT = "right"
     CHANGE = "change"
@@ -89,7 +89,10 @@ STEPS = (
 
 
 class SmokeTest:
-    """Runs the steps on a session's nodes, instead of the phases of a test, and reports each result immediately."""
+    """The smoke test, which runs its steps on a session's nodes instead of the phases of a test.
+
+    It reports each result immediately.
+    """
 
     def __init__(self, session: Session, steps: Sequence[Step], on_result: Callable[[Finding], None]) -> None:
         self.results: dict[str, Finding] = {}

@@ -24,7 +24,7 @@ Seed = Annotated[int, msgspec.Meta(ge=-MAX_SEED, le=MAX_SEED)]
 
 
 class Assignment(msgspec.Struct, frozen=True, kw_only=True):
-    """The job and the attempt that a run's directory was created for. `names_faults` is that of its plan."""
+    """The job and the attempt that a run's directory was created for. `names_faults` is copied from its plan."""
 
     campaign: NameOrNone
     job: NameOrNone

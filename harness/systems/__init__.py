@@ -47,7 +47,10 @@ _FILE_LOADERS: Registry[Callable[[str], type[System]]] = Registry(
 
 
 class _Systems(OpenRegistry["System"]):
-    """Also finds the system that a Compose file describes. Like a Python file, that can run any code."""
+    """The registry of systems, which also finds the system that a Compose file describes.
+
+    Like a Python file, such a file can run any code.
+    """
 
     def is_user_code(self, name: str) -> bool:
         return is_compose_file(name) or super().is_user_code(name)

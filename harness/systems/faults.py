@@ -72,7 +72,9 @@ class Fault:
 
 
 class AddedAction(Fault):
-    """A fault that a built-in adapter has gained when users already had subclasses of it. Those must keep working.
+    """A fault that a built-in adapter has gained when users already had subclasses of it.
+
+    The subclasses must keep working.
 
     A subclass does not get the action if it has a fault of that name. Neither does one with its own `status`, whose
     nodes may not accept the built-in adapter's connections.

@@ -18,7 +18,7 @@ _LAST_CRASHES = 3
 
 
 class _Preceding(NamedTuple):
-    """The crashes `before` a violation, and those of them that happened `during` its counterexample."""
+    """The crashes `before` a violation, and the crashes among them that happened `during` its counterexample."""
 
     before: list[Crash]
     during: list[Crash]

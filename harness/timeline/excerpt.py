@@ -40,7 +40,11 @@ _DATING_ERROR_NS = 5_000_000
 
 
 class Excerpt(NamedTuple):
-    """`highlights` are the indexes of the entries that fit on a screen. `line_count` is that of all the run's logs."""
+    """The part of a timeline that leads to a violation.
+
+    `highlights` are the indexes of the entries that fit on a screen. `line_count` counts the lines of all the run's
+    logs.
+    """
 
     entries: Sequence[TimelineEntry]
     highlights: Collection[int]

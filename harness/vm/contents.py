@@ -53,7 +53,7 @@ _TIMEOUT_S = 120.0
 
 
 class Contents:
-    """Add commands and files, then call `complete`."""
+    """The files of this machine that the guest needs. Add commands and files, then call `complete`."""
 
     def __init__(self) -> None:
         self.paths: set[str] = set()

@@ -41,7 +41,10 @@ _REPORT_INTERVAL_S = 10.0
 
 
 class _Outcome(NamedTuple):
-    """`answer` is what the guest said last: empty, unless it stopped for an inspection."""
+    """The outcome of one run of the guest.
+
+    `answer` is what the guest said last: empty, unless it stopped for an inspection.
+    """
 
     needs: Needs
     versions: Mapping[str, str]

@@ -28,7 +28,10 @@ _UNUSED_IN_DISTRIBUTION = r"\.pyc$|^\.\./|/tests/|\.dist-info/(?!METADATA|entry_
 
 
 class Imports:
-    """Collects whole installed distributions in `libraries`, and single modules of the user in `sources`."""
+    """The imports that the guest needs.
+
+    `libraries` has whole installed distributions, and `sources` has single modules of the user.
+    """
 
     def __init__(self) -> None:
         self.libraries: set[Path] = set()

@@ -238,7 +238,7 @@ def _nothing() -> None:
 
 
 class FaultyFiles:
-    """Any `Files` on a disk that may be faulty."""
+    """A wrapper that puts any `Files` on a disk that may be faulty."""
 
     def __init__(self, files: Files, faults: DiskFaults) -> None:
         self._files = files

@@ -49,11 +49,14 @@ _Read = TypeVar("_Read")
 
 
 class CorruptLogError(Exception):
-    """Storage is damaged in a way that a crash cannot explain. Starting on it could break promises already made."""
+    """An error for storage that is damaged in a way that a crash cannot explain.
+
+    Starting on it could break promises already made.
+    """
 
 
 class OtherFormatError(Exception):
-    """Storage is not damaged, but was written by a newer version."""
+    """An error for storage that is not damaged, but was written by a newer version."""
 
 
 class _Segment(msgspec.Struct, frozen=True, array_like=True, tag=1):

@@ -34,7 +34,7 @@ MAX_OCTAL = 0o377
 
 
 class EdnError(ValueError):
-    """Malformed EDN. The message is one line, without the file and line number."""
+    """An error for malformed EDN. The message is one line, without the file and line number."""
 
 
 class Float(float):

@@ -50,7 +50,7 @@ def parse_batches(blocks: Iterable[bytes], fields: FieldMapper, limits: FileLimi
 
 
 class _BlockParser:
-    """Alternates between runs of regular maps and the general parser."""
+    """A parser that alternates between runs of regular maps and the general parser."""
 
     def __init__(self, fields: FieldMapper, limits: FileLimits) -> None:
         self.reader = FileReader(fields.source, limits)
@@ -112,7 +112,7 @@ class _BlockParser:
 
 
 class LazyEdnTable(LazyJsonTable):
-    """Stores parsed EDN values and the JSON that `kernels.json` writes."""
+    """A table of parsed EDN values and the JSON that `kernels.json` writes."""
 
     def __init__(self, source: str, limits: FileLimits) -> None:
         super().__init__(source, limits)

@@ -66,7 +66,7 @@ def read_all(text: str) -> list[Any]:
 
 
 class Reader:
-    """Parses EDN that is fed to it in whole lines, and yields each form as soon as it is complete.
+    """A parser of EDN, which is fed whole lines, and yields each form as soon as it is complete.
 
     With `allow_wrapper`, one vector or list may enclose all forms, as in a history file. `form_line` is the line on
     which the current form began, `form_length` is how many of its characters have been read, and `form_end` is the

@@ -33,7 +33,10 @@ INSTANT = "#inst "
 
 
 class ClientTracker:
-    """Identifies clients. A named process that reports `:info` with no invocation or transaction is not a client."""
+    """A record of which processes are clients.
+
+    A named process that reports `:info` with no invocation or transaction is not a client.
+    """
 
     def __init__(self) -> None:
         self._pending: set[Process] = set()
@@ -61,7 +64,7 @@ def parse_events(
 
 
 class FormConverter:
-    """Converts the forms of one file to events. Maps that have only `known_fields` bypass the `FieldMapper`."""
+    """A converter from the forms of one file to events. Maps that have only `known_fields` bypass the `FieldMapper`."""
 
     def __init__(self, fields: FieldMapper) -> None:
         self._fields = fields

@@ -65,7 +65,7 @@ class JsonLine(msgspec.Struct):
 
 
 class LogParser:
-    """Extracts the operations from the lines of a log. See `fast_path.LineParser`."""
+    """A parser that extracts the operations from the lines of a log. See `fast_path.LineParser`."""
 
     def __init__(
         self, source: str, truncated_tail: TruncatedTail, limits: FileLimits, fields: FieldMapper | None = None

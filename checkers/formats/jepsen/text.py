@@ -35,7 +35,7 @@ EXAMPLE_LINE = "0\\t:invoke\\t:read\\tnil"
 
 
 class TruncatedLineError(HistoryError):
-    """The last line of a file has no newline, and part of it may be missing."""
+    """An error for a line that was cut off. The last line of a file has no newline, and part of it may be missing."""
 
 
 def is_fragment(line: bytes) -> bool:
@@ -65,7 +65,7 @@ class OperationLines:
 
 
 class OperationParser:
-    """Turns the operations of one file into events."""
+    """A parser that turns the operations of one file into events."""
 
     def __init__(self, source: str, limits: FileLimits = DEFAULT_LIMITS) -> None:
         self._source = source
@@ -188,7 +188,7 @@ def format_excerpt(text: str) -> str:
 
 
 class HistoryTxtParser:
-    """Turns the lines of a history.txt into events. See `fast_path.LineParser`."""
+    """A parser that turns the lines of a history.txt into events. See `fast_path.LineParser`."""
 
     def __init__(self, source: str, truncated_tail: TruncatedTail, limits: FileLimits) -> None:
         self._source = source

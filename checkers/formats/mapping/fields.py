@@ -105,7 +105,7 @@ class IgnoredField(NamedTuple):
 
 
 class FieldMapper:
-    """Converts the records of one file to events.
+    """A converter from the records of one file to events.
 
     `names` maps each role to its field name in the file. It starts with the `overrides` from `--field`, and grows as
     new fields are seen. `renames` translates the names of operations and outcomes. The `excluded` fields get no role.
@@ -491,7 +491,7 @@ def _strip_colon(value: Any) -> Any:  # noqa: ANN401 - any value in a history
 
 
 class FieldPaths:
-    """Rewrites records so that each name given with `--field` is that of a top-level field.
+    """A step that rewrites records so that each name given with `--field` is the name of a top-level field.
 
     A field whose own name has a dot or a comma takes precedence.
     """

@@ -23,7 +23,7 @@ class _Call(NamedTuple):
 
 
 class CallMatcher:
-    """Completes each return with the process, the name and the key of its call.
+    """A matcher that completes each return with the process, the name and the key of its call.
 
     They are matched by `id`, or else by process. Porcupine's client numbers are optional and need not be distinct, so a
     call with an `id` gets a process of its own if its client is unknown or still waits for another.

@@ -54,7 +54,7 @@ REPLY_FIELDS = "version", "error", "actual", "replied"
 
 
 class Interner(dict[Any, int]):
-    """Assigns consecutive numbers, from 0, to names on their first lookup."""
+    """A table that assigns consecutive numbers, from 0, to names on their first lookup."""
 
     def __missing__(self, name: object) -> int:
         self[name] = number = len(self)

@@ -27,7 +27,7 @@ EXTRA_BYTES_PER_LIST = 200  # an estimate, beyond that of `ValueTable`
 
 
 class LazyJsonTable(ValueTable):
-    """Stores decoded or `Raw` JSON values as text. Value n is `text[starts[n] : starts[n + 1]]`."""
+    """A table that stores decoded or `Raw` JSON values as text. Value n is `text[starts[n] : starts[n + 1]]`."""
 
     def __init__(self, source: str, limits: FileLimits) -> None:
         super().__init__(limits)
@@ -90,7 +90,7 @@ class LazyJsonTable(ValueTable):
 
 
 class UnfrozenTable(ValueTable):
-    """Gives each list a new code. Other values are encoded as in `ValueTable`."""
+    """A table that gives each list a new code. Other values are encoded as in `ValueTable`."""
 
     def __init__(self, source: str, limits: FileLimits) -> None:
         super().__init__(limits)

@@ -144,7 +144,7 @@ def _find_shortest_prefix(decision: Decision, history: History, prefix: "Callabl
 
 
 class _PrefixSweeper:
-    """Sweeps over the first `end` events. Construction and the sweeps may raise BudgetExceededError."""
+    """The sweeps over the first `end` events. Construction and the sweeps may raise BudgetExceededError."""
 
     def __init__(self, history: History, rows: QueueRows, end: int, meter: Meter) -> None:
         self._operations = history.operations

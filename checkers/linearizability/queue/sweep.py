@@ -37,7 +37,10 @@ SCALAR_COUNT = 16
 @cython.cclass
 @dataclass(repr=False, eq=False)
 class Sweep:
-    """The arrays of a sweep. Those indexed by operation have one more element, which marks the end of the order."""
+    """The arrays of a sweep.
+
+    The arrays that are indexed by operation have one more element, which marks the end of the order.
+    """
 
     scalars: Words
     events: Words

@@ -28,7 +28,7 @@ BLIND_FAILED_CAS = 4  # the role of a failed cas that does not
 
 
 class RegisterRows(NamedTuple):
-    """For each operation: its role, the value that a cas expected, the value written or read, and its ranks.
+    """The columns of a register's operations: each role, value that a cas expected, value written or read, and rank.
 
     Equal values have equal codes. If `values` is not 0, the codes are the integers below it.
     """

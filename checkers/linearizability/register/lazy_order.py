@@ -40,7 +40,10 @@ def find_lazy_order(operations: Sequence[Operation], model: Model) -> list[Opera
 
 
 class _Search:
-    """The search for one register. Required operations are known by their index, and spare ones by their call rank."""
+    """The search for one register.
+
+    Required operations are known by their index, and spare operations by their call rank.
+    """
 
     def __init__(self, operations: Sequence[Operation], model: Model) -> None:
         self._model = model

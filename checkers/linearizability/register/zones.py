@@ -54,7 +54,7 @@ class RegisterColumns(msgspec.Struct, frozen=True):
 
 
 class RegisterAnswer(msgspec.Struct, frozen=True):
-    """Whether the engine `applies`; if so, a `witness` (`count` positions) or a `core`.
+    """The engine's answer: whether it `applies`; if so, a `witness` (`count` positions) or a `core`.
 
     `status` is the kernel's reason for the core, and `culprits` are the positions that it blames, or INIT.
     """

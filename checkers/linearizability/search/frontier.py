@@ -32,7 +32,7 @@ CHUNK_WORDS = 1 << 20  # clearing gigabytes at once would take seconds
 
 
 class MemoryBudgetError(Exception):
-    """Laying out the history would take `size` bytes, which exceeds the memory budget."""
+    """An error for a history whose layout would take `size` bytes, which exceeds the memory budget."""
 
     def __init__(self, size: int) -> None:
         self.size = size

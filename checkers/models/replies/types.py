@@ -114,7 +114,7 @@ class ReplySurvey:
 
 
 class ReplyTypes:
-    """Finds the mistyped replies of operations, for a built-in model."""
+    """A search for the mistyped replies of operations, for a built-in model."""
 
     def __init__(self, survey: ReplySurvey, model: Model) -> None:
         self._survey = survey

@@ -136,7 +136,7 @@ _EXPECTED_ARGUMENTS = (
 
 
 class Directory:
-    """The operations of one key, in the order of their calls. Failed ones are left out."""
+    """The operations of one key, in the order of their calls. Failed operations are left out."""
 
     def __init__(self, history: History) -> None:
         self.history = history

@@ -148,7 +148,7 @@ def _find_timerfd_clock(thread: int, timer: int) -> int | None:
 
 
 class Deadline(NamedTuple):
-    """When a wait ends or a timer expires, and the interval of a periodic timer."""
+    """The time at which a wait ends or a timer expires, and the interval of a periodic timer."""
 
     clock: int
     time_ns: int

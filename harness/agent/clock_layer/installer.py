@@ -32,7 +32,7 @@ _RECOGNISED_SIZE = 64
 
 
 class StubInstaller:
-    """Installs the stub, and reports each program that did not get it."""
+    """The installer of the stub, which reports each program that did not get it."""
 
     def __init__(self, vdso: Vdso, report: Callable[[str], None]) -> None:
         self._vdso = vdso

@@ -57,7 +57,10 @@ class _Record(NamedTuple):
 
 
 class PendingDeadlines:
-    """The last wait of each thread, and the last setting of each timer. `on_failure` is told of those left wrong."""
+    """The last wait of each thread, and the last setting of each timer.
+
+    `on_failure` is told of the deadlines that are left wrong.
+    """
 
     def __init__(self, page: SharedPage, on_failure: Callable[[str], None]) -> None:
         self._page = page

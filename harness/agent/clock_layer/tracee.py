@@ -54,7 +54,7 @@ _Region = ctypes.c_uint64 * 2
 
 
 class Registers(ctypes.Structure):
-    """`struct user_regs_struct`."""
+    """The registers of a thread, as in `struct user_regs_struct`."""
 
     _fields_ = tuple(
         (name, ctypes.c_int64)

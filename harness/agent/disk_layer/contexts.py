@@ -29,7 +29,10 @@ _Transition = tuple[str, str]
 
 @dataclass(slots=True)
 class _Thread:
-    """What a thread did last. `current` has the repeats of the calls on `path`, `previous` those on the file before."""
+    """What a thread did last.
+
+    `current` has the repeats of the calls on `path`, `previous` the repeats on the file before.
+    """
 
     point: str = START
     path: bytes | None = None
@@ -60,7 +63,7 @@ class _Thread:
 
 
 class Contexts:
-    """Follows the threads of a node from its start."""
+    """The contexts of a node's threads, which are followed from its start."""
 
     def __init__(self) -> None:
         self._threads: OrderedDict[int, _Thread] = OrderedDict()

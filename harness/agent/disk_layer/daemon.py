@@ -44,7 +44,10 @@ _RANDOM_PAGES = 10_000
 
 
 class Daemon:
-    """Covers the directory from its creation on. Every exception of a method is a failure of the layer."""
+    """The layer's daemon, which covers the directory from its creation on.
+
+    Every exception of a method is a failure of the layer.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -26,7 +26,7 @@ COMMIT_INTERVAL_S = 5.0  # ext4's option `commit`
 
 
 class Limits(NamedTuple):
-    """Beyond these, the oldest changes become durable early, as they do at Linux's dirty limit."""
+    """The limits beyond which the oldest changes become durable early, as they do at Linux's dirty limit."""
 
     undo_size: int = 64 << 20
     record_count: int = 10_000

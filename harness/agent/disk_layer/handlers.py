@@ -73,7 +73,7 @@ def build_handlers(
 
 
 class NameHandlers:
-    """Each public method that takes only a request is a `Handler`."""
+    """The handlers of requests on names. Each public method that takes only a request is a `Handler`."""
 
     def __init__(self, disk: VolatileDisk, ids: NodeIds, faults: Faults) -> None:
         self._disk = disk
@@ -216,7 +216,7 @@ def _drop_privileges(attributes: Attributes) -> Attributes:
 
 
 class AttributeHandlers:
-    """Each public method is a `Handler`."""
+    """The handlers of requests on attributes. Each public method is a `Handler`."""
 
     def __init__(self, disk: VolatileDisk, ids: NodeIds, faults: Faults) -> None:
         self._disk = disk
@@ -308,7 +308,7 @@ def _fit(value: bytes, room: int) -> bytes:
 
 
 class FileHandlers:
-    """Each public method is a `Handler`."""
+    """The handlers of requests on regular files. Each public method is a `Handler`."""
 
     def __init__(
         self,

@@ -63,7 +63,10 @@ class Record:
 
 
 class Journal:
-    """`release` is called for the former owner of each changed name, once the change can no longer be undone."""
+    """The changes of names and attributes that are not durable yet.
+
+    `release` is called for the former owner of each changed name, once the change can no longer be undone.
+    """
 
     def __init__(self, clock: Callable[[], float], release: Callable[[Inode], None]) -> None:
         self._clock = clock

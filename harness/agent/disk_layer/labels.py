@@ -71,7 +71,10 @@ class _File:
 
 
 class Labeller:
-    """Follows the names of files, and the last operation on each. Its methods need the daemon's lock."""
+    """The labeller of calls, which follows the names of files and the last operation on each.
+
+    Its methods need the daemon's lock.
+    """
 
     def __init__(self, root: Directory, ids: NodeIds) -> None:
         self._root = root

@@ -22,7 +22,10 @@ FAILED = "failed"
 
 @dataclass(slots=True)
 class Operation:
-    """`span` is the range of a write. `sequence` is the journal's record of a change of names."""
+    """One change of the disk.
+
+    `span` is the range of a write. `sequence` is the journal's record of a change of names.
+    """
 
     call: str
     path: bytes
@@ -42,7 +45,10 @@ class Operation:
 
 
 class OperationLog:
-    """Outlives the node's processes, because a power failure can undo what an earlier process wrote."""
+    """The log of a disk's last changes.
+
+    It outlives the node's processes, because a power failure can undo what an earlier process wrote.
+    """
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock

@@ -34,7 +34,7 @@ _RELEASE_TIMEOUT_S = 10.0
 
 
 class PageCache:
-    """`run_locks` and `run_evictions` each need a thread."""
+    """The kernel's cache of the layer's files. `run_locks` and `run_evictions` each need a thread."""
 
     def __init__(self, path: Path, ids: NodeIds, connection: Connection) -> None:
         self._path = path

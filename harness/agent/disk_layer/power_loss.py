@@ -17,7 +17,7 @@ _MAX_HOLES = 16
 
 
 class Losses(TypedDict):
-    """The largest losses of data by path, and the first lost changes of names, with the numbers of those left out."""
+    """The largest losses of data by path, and the first lost changes of names. The rest are only counted."""
 
     files: dict[str, int]
     bytes: int

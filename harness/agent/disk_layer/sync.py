@@ -35,7 +35,7 @@ class _Sync(NamedTuple):
 
 
 class SyncHandler:
-    """All methods but `run_timers` need the daemon's lock to be held."""
+    """The handler of requests to sync. All methods but `run_timers` need the daemon's lock to be held."""
 
     def __init__(
         self, disk: VolatileDisk, ids: NodeIds, faults: Faults, connection: Connection, lock: threading.Lock

@@ -41,7 +41,7 @@ class Options:
 
 
 class Daemon:
-    """Serves the launches of one node."""
+    """The daemon that serves the launches of one node."""
 
     def __init__(self, options: Options) -> None:
         self._options = options

@@ -25,7 +25,7 @@ _MAX_DESCRIPTORS = 2
 
 
 class FilterError(OSError):
-    """The launcher has no filter, and exits without waiting for a result."""
+    """An error for a launcher that has no filter, and exits without waiting for a result."""
 
 
 def write_executable(directory: Path) -> None:

@@ -84,7 +84,7 @@ class SystemCall(NamedTuple):
 
 
 class Condition(NamedTuple):
-    """The bits of `mask` in the word at `offset` equal `value`."""
+    """The condition that the bits of `mask` in the word at `offset` equal `value`."""
 
     offset: int
     value: int

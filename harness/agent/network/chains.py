@@ -33,12 +33,14 @@ _LOCK_WAIT_S = 5.0
 
 
 class FilterError(Exception):
-    """iptables failed; the message is its own, on one line."""
+    """An error of iptables, with its own message on one line."""
 
 
 @dataclass(slots=True)
 class FilterCounts:
-    """Packet counters of the active chains, by kind: `caught` packets were dropped or queued, `copied` ones duplicated.
+    """The packet counters of the active chains, by kind.
+
+    `caught` packets were dropped or queued, and `copied` packets were duplicated.
 
     Probes are counted separately. `observed` packets have matched a rule that only counts. They and the `dropped` ones
     are counted by kind, and then by the first address in their rule.

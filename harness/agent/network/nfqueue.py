@@ -241,7 +241,7 @@ class PacketCounters:
 
 
 class PacketQueue:
-    """Queue `number` of this network namespace, which shapes its packets until it is closed.
+    """The queue `number` of this network namespace, which shapes its packets until it is closed.
 
     `rules.queue_rules` send packets to it. Raises OSError if the queue cannot be opened: EPERM without
     NET_ADMIN, EPERM or EBUSY if another process owns it.

@@ -58,7 +58,7 @@ class Traffic:
 
 
 class PacketSchedule(NamedTuple):
-    """When each copy of a packet leaves: none if it is dropped, two if it is duplicated."""
+    """The times at which each copy of a packet leaves: none if it is dropped, two if it is duplicated."""
 
     releases_ns: tuple[int, ...]
     overtakes: bool
@@ -66,7 +66,7 @@ class PacketSchedule(NamedTuple):
 
 
 class Scheduler:
-    """Schedules the packets in one direction of a link. The same seed and calls give the same schedules."""
+    """A scheduler of the packets in one direction of a link. The same seed and calls give the same schedules."""
 
     def __init__(self, traffic: Traffic, random: Random) -> None:
         self._random = random

@@ -43,7 +43,7 @@ class CommandResult(NamedTuple):
 
 
 class BoundedOutput:
-    """Collects the output of a command: of a long one, only the beginning and the end."""
+    """The output of a command. If it is long, only its beginning and its end are kept."""
 
     def __init__(self) -> None:
         self._data = bytearray()

@@ -18,7 +18,10 @@ _BUSY_DISK_PERCENT = 20
 
 
 class ProcessState(NamedTuple):
-    """From `/proc/PID/stat`. `code`: R, S and D are running or waiting, T is stopped, Z is a zombie."""
+    """The state of a process, from `/proc/PID/stat`.
+
+    `code`: R, S and D are running or waiting, T is stopped, Z is a zombie.
+    """
 
     pid: int
     code: str

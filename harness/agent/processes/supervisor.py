@@ -164,7 +164,7 @@ def _shorten_log_periodically(path: str) -> None:
 
 
 class _Times:
-    """Appends to `TIMES_FILE`, if possible."""
+    """A writer that appends to `TIMES_FILE`, if possible."""
 
     def __init__(self, log: str) -> None:
         directory = os.path.dirname(log)

@@ -35,7 +35,7 @@ def open_node_process(directory: Path, unit: str) -> NodeProcess:
 
 
 class SystemdService(NodeProcess):
-    """The processes of a unit; `state` is that of the main process.
+    """The processes of a unit; `state` is the state of the main process.
 
     A file in `directory` tells cleanup how to restore the unit's initial state: `start UNIT` or `stop UNIT`.
     """

@@ -132,7 +132,7 @@ class NodeProcess(Process):
 
 
 class NodeTree(NodeProcess):
-    """The processes of the node in `directory`; `state` is that of its command."""
+    """The processes of the node in `directory`; `state` is the state of its command."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory / "node.pid")

@@ -64,7 +64,10 @@ def group_failures(rows: Iterable[Row], is_known: Callable[[Row, Signature | Non
 
 
 class ListedFailure(FailureGroup, frozen=True):
-    """The groups whose `signatures` differ only in their crash point, as one. `signature` is that of `example`."""
+    """The groups whose `signatures` differ only in their crash point, as one.
+
+    `signature` is the signature of `example`.
+    """
 
     signatures: Sequence[Signature | None] = ()
 

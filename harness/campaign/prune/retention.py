@@ -51,7 +51,10 @@ def reduce_run(store: Path, row: Row, keeps: str) -> Row:
 
 
 class Retention:
-    """Prunes the runs of one campaign as they end. `say` is called when the disk budget removes something."""
+    """A policy that prunes the runs of one campaign as they end.
+
+    `say` is called when the disk budget removes something.
+    """
 
     def __init__(self, store: Path, keep: Keep, say: Callable[[str], None]) -> None:
         self._store = store

@@ -156,7 +156,7 @@ def prune_store(
 
 
 class _Pruner:
-    """Deletes files from a store, or simulates that in a dry run, and tracks the store's size.
+    """A pruner that deletes files from a store, or simulates that in a dry run, and tracks the store's size.
 
     The constructor already removes the drafts of killed merges, and completes interrupted deletions.
     """

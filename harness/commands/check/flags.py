@@ -149,7 +149,7 @@ MODEL_OPTIONS = ("--model", "--init", "--engine", "--result", "--negative-balanc
 
 
 class CheckOptions(Struct, frozen=True):
-    """The validated options. `flags` has those that need no parsing."""
+    """The validated options. `flags` has the options that need no parsing."""
 
     flags: CheckFlags
     conventions: formats.Conventions

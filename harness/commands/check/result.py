@@ -20,7 +20,7 @@ class UnfinishedOperation(Struct, frozen=True):
 
 
 class LinearizedOperation(Struct, frozen=True):
-    """An operation of a linearization. `line` is that of its invocation, and `text` describes it for people."""
+    """An operation of a linearization. `line` is the line of its invocation, and `text` describes it for people."""
 
     process: object
     f: str

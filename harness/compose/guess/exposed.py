@@ -17,7 +17,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 
 @dataclass
 class _Stage:
-    """A stage of a Dockerfile, with what it inherits from earlier ones. It is ultimately based on `image`."""
+    """A stage of a Dockerfile, with what it inherits from earlier stages. It is ultimately based on `image`."""
 
     image: str
     exposed: list[str] = field(default_factory=list)

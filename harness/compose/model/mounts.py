@@ -37,7 +37,10 @@ def find_innermost(mounts: Iterable[Model], path: str) -> Model | None:
 
 @dataclass
 class Storage:
-    """Changes `model` in place, and notes what has to be prepared before its containers are created."""
+    """The mounts of a run.
+
+    This class changes `model` in place, and notes what has to be prepared before its containers are created.
+    """
 
     model: Model
     roots: Mapping[str, str]

@@ -25,7 +25,7 @@ _QUERY_TIMEOUT_S = 60.0
 
 
 class ComposeFailure(EnvironmentFailure):
-    """Compose has failed. The message has the last line of its `output`."""
+    """An error of the Compose program. The message has the last line of its `output`."""
 
     def __init__(self, action: str, output: str) -> None:
         super().__init__(f"{action}: {_find_last_line(output)}")

@@ -60,7 +60,7 @@ def needs_node(name: str, services: Mapping[str, Model], nodes: Collection[str])
 
 
 class ServiceExited(EnvironmentFailure):
-    """A service has exited, and so will never be what another one waits for."""
+    """An error for a service that has exited, and so will never be what another service waits for."""
 
     def __init__(self, service: str, dependent: str) -> None:
         super().__init__(f"{dependent} needs the service {service}")
@@ -68,7 +68,10 @@ class ServiceExited(EnvironmentFailure):
 
 
 class Dependencies:
-    """What each service waits for. The nodes also wait for the init containers of all nodes, if those need no node."""
+    """What each service waits for.
+
+    The nodes also wait for the init containers of all nodes, if these containers need no node.
+    """
 
     def __init__(self, services: Mapping[str, Model], nodes: Collection[str]) -> None:
         self._needs_node = partial(needs_node, services=services, nodes=nodes)

@@ -17,7 +17,10 @@ from splitbrain.harness.compose.model.program import Model
 
 @dataclass(frozen=True)
 class View:
-    """At `target`, the `viewer` expects to see `inside` of the directory that the node has at `data_path`."""
+    """A mount of a node's data in a service.
+
+    At `target`, the `viewer` expects to see `inside` of the directory that the node has at `data_path`.
+    """
 
     viewer: str
     target: str

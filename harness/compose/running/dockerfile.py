@@ -38,7 +38,7 @@ def replace_images(text: str, build: Model, predefined: Mapping[str, str], rebas
 
 
 class _Rewriter:
-    """Rewrites the instructions of one Dockerfile, which it must be given in order."""
+    """A rewriter of one Dockerfile, which must be given the instructions in order."""
 
     def __init__(
         self,

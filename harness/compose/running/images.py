@@ -73,7 +73,7 @@ def _share_tags(project: Project, tags: Mapping[str, str]) -> dict[str, str]:
 
 
 class LocalImage(NamedTuple):
-    """`details` is the engine's description."""
+    """An image that the engine has. `details` is the engine's description."""
 
     tag: str
     is_built: bool
@@ -109,7 +109,7 @@ def _normalize(image: str) -> str:
 
 
 class _BuildPlan:
-    """Services that only build images, each after those on which it is based.
+    """Services that only build images, each after the services on which it is based.
 
     If one service's image is based on another's, the team's tag of the base stands for whatever the team built last.
     So the build uses a copy of the Dockerfile, in `scratch`, that names our tag instead.

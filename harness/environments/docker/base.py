@@ -17,7 +17,10 @@ def agent_container(token: str, node: Node) -> str:
 
 
 class EngineEnvironment(AgentEnvironment):
-    """Nodes in containers. A subclass creates the agents' containers and fills `_endpoints`."""
+    """An environment whose nodes are in containers.
+
+    A subclass creates the agents' containers and fills `_endpoints`.
+    """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the base class
         super().__init__(*arguments, **options)

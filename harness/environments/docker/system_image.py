@@ -30,7 +30,10 @@ from splitbrain.harness.systems.commands import ask_adapter
 
 
 class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
-    """Each node is like a pod of Kubernetes: the agent's container, which has the network, and the node's own."""
+    """An environment in which each node is like a pod of Kubernetes.
+
+    A pod is the agent's container, which has the network, and the node's own container.
+    """
 
     capabilities = UnmodifiedImageEnvironment.capabilities | {
         *(Capability.CPU_QUOTA, Capability.UPGRADE, Capability.DATA, Capability.MEMBERSHIP)

@@ -60,7 +60,10 @@ ENGINE_DEADLINE_S = 30.0
 
 
 class LogStream:
-    """Counts the bytes that a container prints from the Unix time `since` on, and passes its lines to `on_lines`."""
+    """The output of a container from the Unix time `since` on.
+
+    This class counts its bytes, and passes its lines to `on_lines`.
+    """
 
     def __init__(self, client: DockerClient, container: str, since: float) -> None:
         """Take ownership of the client, and start following."""
@@ -107,7 +110,10 @@ class LogStream:
 
 
 class UnmodifiedImageEnvironment(EngineEnvironment):
-    """Injects faults into whole containers. A subclass provides the containers of the nodes and of their agents."""
+    """An environment that injects faults into whole containers.
+
+    A subclass provides the containers of the nodes and of their agents.
+    """
 
     capabilities = frozenset(
         {

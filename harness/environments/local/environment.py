@@ -49,7 +49,7 @@ _probe_replies: dict[str, object] = {}
 
 
 class LocalEnvironment(AgentEnvironment):
-    """Real processes behind a real packet filter, without root and without containers."""
+    """An environment of real processes behind a real packet filter, without root and without containers."""
 
     name: ClassVar[str] = "local"
     capabilities = AgentEnvironment.capabilities - {Capability.CPU_QUOTA}

@@ -31,7 +31,7 @@ _ERROR_LINES = 3
 
 
 class NodeLayers:
-    """The layers of an environment's nodes. `wanted` names those that the run needs, and that may be possible."""
+    """The layers of an environment's nodes. `wanted` names the layers that the run needs, and that may be possible."""
 
     def __init__(
         self,

@@ -31,7 +31,10 @@ async def connect(node: Node, address: tuple[str, int], timeout_s: float) -> Tcp
 
 
 class TcpConnection:
-    """See `base.Connection`. A failed call closes it, because later replies could not be matched to their requests."""
+    """A `Connection` over TCP.
+
+    A failed call closes it, because later replies could not be matched to their requests.
+    """
 
     def __init__(self, node: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._node = node

@@ -56,13 +56,13 @@ class _Reply(msgspec.Struct):
 
 
 class AgentCall(Protocol):
-    """Sends a request to a node's agent, and returns the reply. Raises `EnvironmentFailure`."""
+    """A function that sends a request to a node's agent, and returns the reply. It raises `EnvironmentFailure`."""
 
     def __call__(self, node: Node, verb: str, **arguments: object) -> Awaitable[object]: ...
 
 
 class AgentLink:
-    """Sends requests to one agent. If the channel is lost, the next request opens a new one."""
+    """A link that sends requests to one agent. If the channel is lost, the next request opens a new one."""
 
     def __init__(self, node: Node, connect: Connect, attempts: int) -> None:
         self._node = node

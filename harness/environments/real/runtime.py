@@ -28,7 +28,7 @@ def boot_id() -> str:
 
 
 class AsyncioRuntime(Runtime):
-    """Time and tasks on asyncio."""
+    """The runtime that provides time and tasks on asyncio."""
 
     def __init__(self) -> None:
         self._origin = Origin(boot_id(), time.monotonic_ns(), time.time_ns())

@@ -19,7 +19,10 @@ class _Chunk(msgspec.Struct):
 
 
 class FileTransfer:
-    """Reads and writes files, whose names are relative to a node's directory. Methods raise `EnvironmentFailure`."""
+    """A reader and writer of files, whose names are relative to a node's directory.
+
+    Methods raise `EnvironmentFailure`.
+    """
 
     def __init__(self, call_agent: AgentCall) -> None:
         self._call_agent = call_agent

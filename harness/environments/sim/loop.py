@@ -106,7 +106,7 @@ class Timeout:
 
 
 class Stalled(Exception):  # noqa: N818
-    """No events are left, but `main` still waits: a bug in the simulated code."""
+    """An error for a bug in the simulated code: no events are left, but `main` still waits."""
 
 
 class _Task:

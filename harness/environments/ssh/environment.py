@@ -37,7 +37,7 @@ _TOKEN_DIGITS = 8
 
 
 class SshEnvironment(AgentEnvironment):
-    """Real processes on the user's machines, which need python3, and root or passwordless sudo."""
+    """An environment of real processes on the user's machines, which need python3, and root or passwordless sudo."""
 
     name: ClassVar[str] = "ssh"
     capabilities = AgentEnvironment.capabilities - {Capability.CPU_QUOTA}

@@ -54,7 +54,10 @@ class CustomInjection(Injection, frozen=True):
 
 
 class CustomFault(NodeFault, frozen=True, kw_only=True):
-    """Killing a node during a compaction, say, is what custom faults are for. So they hold only `held_nodes`."""
+    """A fault that an adapter defines.
+
+    Killing a node during a compaction, say, is what custom faults are for. So they hold only `held_nodes`.
+    """
 
     about = About(does="calls `start` and `stop` of a fault that the adapter defines", proof="what `start` returned")
     capability = Capability.CUSTOM

@@ -40,7 +40,10 @@ _COPY_AGE_S = 1.0
 
 
 class LostData(Injection, frozen=True):
-    """Undoing this repairs nothing. It waits until the nodes have been started, and replaces those that refuse."""
+    """An injection that destroys data.
+
+    Undoing this repairs nothing. It waits until the nodes have been started, and replaces the nodes that refuse.
+    """
 
     measure: ClassVar[str]
 
@@ -116,7 +119,10 @@ class Wiped(LostData, frozen=True):
 
 
 class Damaged(LostData, frozen=True):
-    """`seed` chooses the file and the place in it. The defaults let the record of a custom `damage` be read."""
+    """An injection that damages one file.
+
+    `seed` chooses the file and the place in it. The defaults let the record of a custom `damage` be read.
+    """
 
     measure = "damaged"
 

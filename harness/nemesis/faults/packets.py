@@ -97,7 +97,10 @@ class ShapedTraffic(Injection, frozen=True):
 
 
 class ReplayedPackets(Injection, frozen=True):
-    """Packets that peers and clients sent to the nodes in the last seconds arrive once more, within `replay_s`."""
+    """An injection that repeats old packets.
+
+    The packets that peers and clients sent to the nodes in the last seconds arrive once more, within `replay_s`.
+    """
 
     replay_s: Annotated[float, msgspec.Meta(ge=0)]
 

@@ -50,7 +50,7 @@ class HelperSide(Struct, frozen=True):
 
 
 class Partition(Injection, frozen=True):
-    """`drops` is the grudge: for each of its nodes the peers whose packets it drops."""
+    """An injected partition. `drops` is the grudge: for each of its nodes the peers whose packets it drops."""
 
     drops: Mapping[Node, tuple[Node, ...]]
     helpers: HelperSide | UnsetType = UNSET

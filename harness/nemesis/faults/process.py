@@ -35,7 +35,7 @@ KILLED_AFTER_S = "killed_after_s"
 
 
 class ProcessInjection(Injection, frozen=True, omit_defaults=True):
-    """An injection into all processes of its nodes, or into those of one role."""
+    """An injection into all processes of its nodes, or into the processes of one role."""
 
     role: str | None = None
 

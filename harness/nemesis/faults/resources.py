@@ -31,7 +31,7 @@ _MIN_ALLOCATED_FRACTION = 0.9
 
 
 class DutyCycle(Injection, frozen=True):
-    """The process is stopped for a share of every 100 ms."""
+    """An injection that stops the process for a share of every 100 ms."""
 
     share: float
 
@@ -62,7 +62,7 @@ class DutyCycle(Injection, frozen=True):
 
 
 class Throttled(Injection, frozen=True):
-    """The node's machine has a CPU quota of `quota_ms` in every 100 ms."""
+    """An injection that gives the node's machine a CPU quota of `quota_ms` in every 100 ms."""
 
     quota_ms: float
 

@@ -29,7 +29,9 @@ _ATTRIBUTES = (
 
 
 class ReportClient(NamedTuple):
-    """`settings` are for `support.clients.create_clients`, and `calls` are those that this client can make.
+    """The client with which a report asks the nodes.
+
+    `settings` are for `support.clients.create_clients`, and `calls` are the calls that this client can make.
 
     `commands` has each node's calls of `ask_with`. The shell commands in `preparation` complete the copied files.
     """
@@ -42,7 +44,7 @@ class ReportClient(NamedTuple):
 
 
 class ClientWriter:
-    """Methods raise OSError, and `UsageError` for an error in the adapter."""
+    """A writer of a report's client. Methods raise OSError, and `UsageError` for an error in the adapter."""
 
     def __init__(self, draft: Draft, launch: Launch) -> None:
         self._system = draft.system

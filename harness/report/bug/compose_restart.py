@@ -36,7 +36,9 @@ class Site(NamedTuple):
 
 
 class RestartPlan:
-    """`images` has that of each service in the file. `separates` must be as in the run; see `Storage`.
+    """A plan of how a bug report restarts a Compose project.
+
+    `images` maps each service in the file to its image. `separates` must be as in the run; see `Storage`.
 
     Bind mounts in `model` still name the team's paths, so the caller must replace those. Raises `UsageError`.
     """

@@ -24,7 +24,7 @@ _PROGRAM_SUFFIXES = (*SOURCE_SUFFIXES, ".jar", ".so")
 
 
 class NoScriptError(Exception):
-    """No script can start these nodes. The message is a clause that says why."""
+    """An error for nodes that no script can start. The message is a clause that says why."""
 
 
 @dataclass(frozen=True)

@@ -27,7 +27,10 @@ _READ_ERRORS = (OSError, EOFError, ValueError, RecursionError, zlib.error, tarfi
 
 
 class _BoundedGzip(gzip.GzipFile):
-    """`tarfile` reads an extended header at once, whatever size that claims to have."""
+    """A gzip file that limits the size of each read.
+
+    `tarfile` reads an extended header at once, whatever size that claims to have.
+    """
 
     def read(self, size: int | None = -1) -> bytes:
         if size is None or not 0 <= size <= _CHUNK_BYTES:
@@ -36,7 +39,10 @@ class _BoundedGzip(gzip.GzipFile):
 
 
 class LeakSearch:
-    """A place is a path in the report, or one in an archive: `n1/crash-1.tar.gz (data/config)`."""
+    """A search for values in a report.
+
+    A place is a path in the report, or a path in an archive: `n1/crash-1.tar.gz (data/config)`.
+    """
 
     def __init__(self, values: Sequence[Value]) -> None:
         self._matcher = Matcher(values)

@@ -29,7 +29,10 @@ _USUAL_MODES = (stat.S_IFREG | 0o644, stat.S_IFDIR | 0o755)
 
 
 class MountedFiles:
-    """In the model, `root` stands for the report's directory."""
+    """The files that a project mounts, as a report ships them.
+
+    In the model, `root` stands for the report's directory.
+    """
 
     def __init__(self, draft: Draft, project: Project, plan: RestartPlan, root: str) -> None:
         self._draft = draft

@@ -32,7 +32,10 @@ class _Reference(NamedTuple):
 
 
 class ShellWords:
-    """Remembers what the words need, for `format_preamble`. `directory` is that of the report."""
+    """The words of a shell script.
+
+    This class remembers what they need, for `format_preamble`. `directory` is the report's directory.
+    """
 
     def __init__(self, inventory: Inventory, directory: Path) -> None:
         self._inventory = inventory

@@ -41,7 +41,7 @@ wait $script 2>/dev/null
 
 
 class Verification(NamedTuple):
-    """`reason` is a clause, and `output` is what the script has printed."""
+    """The result of running a report's script. `reason` is a clause, and `output` is what the script has printed."""
 
     outcome: Outcome
     reason: str

@@ -38,7 +38,10 @@ class _Operations:
 
 
 class _Repeats:
-    """Decides whether a text tells anything new. `idle` has the texts from outside operations, with their places."""
+    """A filter that decides whether a text tells anything new.
+
+    `idle` has the texts from outside operations, with their places.
+    """
 
     def __init__(self, idle: Iterable[tuple[str, object]]) -> None:
         by_form: defaultdict[str, list[tuple[str, object]]] = defaultdict(list)

@@ -152,7 +152,7 @@ class PageData(msgspec.Struct, frozen=True):
 
 
 class TimeScale(NamedTuple):
-    """Converts the times of a history to milliseconds. Without times, the order of events is used."""
+    """A scale that converts the times of a history to milliseconds. Without times, the order of events is used."""
 
     start: float
     per_ms: float

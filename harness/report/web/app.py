@@ -324,7 +324,7 @@ def _format_size(size: int) -> str:
 
 
 class RunPageRenderer:
-    """Renders the pages of runs, with a limit on concurrent subprocesses."""
+    """A renderer of the pages of runs, with a limit on concurrent subprocesses."""
 
     def __init__(self) -> None:
         self._semaphore = asyncio.Semaphore(_MAX_CONCURRENT_RENDERS)

@@ -41,7 +41,7 @@ MIN_TIME_LIMIT_S = 20.0
 
 
 class FailedRun(NamedTuple):
-    """A run that reproduced the failure. Of those of one candidate, the one with the lowest `rank` is saved."""
+    """A run that reproduced the failure. Of a candidate's runs, the run with the lowest `rank` is saved."""
 
     test: Test
     path: Path
@@ -50,7 +50,7 @@ class FailedRun(NamedTuple):
 
 
 class FreshClusters:
-    """Runs variants of `test` in subdirectories of `scratch`, until `deadline_s` on the monotonic clock.
+    """A runner of variants of `test` in subdirectories of `scratch`, until `deadline_s` on the monotonic clock.
 
     A run that needed more than `max_faults` in all its rounds counts as a failure, but is not kept.
     """

@@ -66,7 +66,7 @@ T = TypeVar("T")
 
 
 class Compact(Fault):
-    """Discard all revisions but the current one, on every node."""
+    """An action that discards all revisions but the current one, on every node."""
 
     # By default, a test's few revisions fit into one batch. Automatic compactions would leave even fewer.
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"batches": ("tiny",), "compaction": ("never",)}
@@ -83,7 +83,7 @@ class Compact(Fault):
 
 
 class Defrag(Fault):
-    """Rewrite the node's database file without its free pages."""
+    """An action that rewrites the node's database file without its free pages."""
 
     def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         try:
@@ -223,7 +223,7 @@ def _post(node: NodeLocation, method: str, answer: type[T], **request: object) -
 
 
 class EtcdClient:
-    """A client of one node. A register's version is the one that etcd counts since its key was created."""
+    """A client of one node. A register's version is the version that etcd counts since its key was created."""
 
     def __init__(
         self,

@@ -16,7 +16,10 @@ _SHARED_SLOT = 2
 
 
 class WatchOptions(Struct, frozen=True):
-    """`padding` spaces follow each value. `siblings` are further watches on one connection, as libraries have them."""
+    """The options of a watch.
+
+    `padding` spaces follow each value. `siblings` are further watches on one connection, as libraries have them.
+    """
 
     progress: str = "no"
     padding: int = 0
@@ -43,7 +46,10 @@ def select_directory(key: object) -> dict[str, bytes]:
 
 
 class Stream:
-    """It reads its socket only when polled, so that a slow watcher is slow for the server too."""
+    """The stream of one watch.
+
+    It reads its socket only when polled, so that a slow watcher is slow for the server too.
+    """
 
     def __init__(
         self, address: tuple[str, int], timeout_s: float, options: WatchOptions, key: object, slot: int, after: int

@@ -79,14 +79,20 @@ class PostgresError(Exception):
 
 
 class Checkpoint(AddedAction):
-    """Write all dirty pages, and recycle the WAL before them. A standby makes a restartpoint instead."""
+    """An action that writes all dirty pages, and recycles the WAL before them.
+
+    A standby makes a restartpoint instead.
+    """
 
     def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         return _maintain(node, "CHECKPOINT")
 
 
 class Vacuum(AddedAction):
-    """Remove dead rows, and truncate the tables. Only the primary can do that, and the standbys replay it."""
+    """An action that removes dead rows, and truncates the tables.
+
+    Only the primary can do that, and the standbys replay it.
+    """
 
     def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         return _maintain(nodes[0], "VACUUM")

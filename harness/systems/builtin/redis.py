@@ -43,7 +43,7 @@ class RedisError(Exception):
 
 
 class RewriteLog(AddedAction):
-    """Have the node replace its append-only file with a compact one, which it does in the background."""
+    """An action that has the node replace its append-only file with a compact one, which it does in the background."""
 
     def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         try:

@@ -115,7 +115,7 @@ def _prepare_launch(host: Host, system: System) -> Launch:
 
 
 class RemoteClient:
-    """Implements `clients.base.Client` with a client in the adapter's process."""
+    """A `clients.base.Client` that uses a client in the adapter's process."""
 
     def __init__(self, process: AdapterProcess, number: int, create: Callable[[], object]) -> None:
         self._process = process

@@ -137,7 +137,7 @@ class Channel:
 
 
 class Watchdog:
-    """Watches one step. A real process may compute and sleep until the timeout.
+    """A watchdog for one step. A real process may compute and sleep until the timeout.
 
     `timeout_s` is one of the system under test. Without it, the harness's own applies, which follows the load.
     """

@@ -21,7 +21,10 @@ _MAX_SHEBANG_BYTES: Final = 512
 
 
 class PythonCommand(NamedTuple):
-    """`arguments` are `FILE ...`, `-m MODULE ...` or `-c CODE ...`, and `flags` are those of the interpreter."""
+    """A command that runs Python.
+
+    `arguments` are `FILE ...`, `-m MODULE ...` or `-c CODE ...`, and `flags` are those of the interpreter.
+    """
 
     executable: str
     flags: tuple[str, ...]

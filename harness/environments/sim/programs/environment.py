@@ -71,7 +71,9 @@ _PACKAGE: Final = r"(.*/(?:site|dist)-packages)/(?:__pycache__/)?(\w+)"
 
 
 class ProgramEnvironment(SimulatedEnvironment, Programs):
-    """Simulated nodes that run the adapter's commands. Only with `has_disk_faults` are unsynced writes tracked.
+    """An environment of simulated nodes that run the adapter's commands.
+
+    Only with `has_disk_faults` are unsynced writes tracked.
 
     The adapter's process creates its own `system`: it finds the class by `system_name`, and passes it `keywords`.
     """

@@ -24,7 +24,7 @@ _NOT_STATE: Final = r"/proc/|/sys/|/dev/(?!shm/)"
 
 
 class EscapeError(Exception):
-    """A program has done something that the simulator cannot repeat. The message says what."""
+    """An error for a program that has done something that the simulator cannot repeat. The message says what."""
 
     def __init__(self, reason: str, stack: Stack = ()) -> None:
         super().__init__(f"{reason}{_format_place(stack)}")

@@ -49,7 +49,10 @@ class Simulation(NamedTuple):
 
 
 class Host:
-    """The machine of a node, or that of the clients. `on_line` is called with each line that its programs print."""
+    """The machine of a node, or the machine of the clients.
+
+    `on_line` is called with each line that its programs print.
+    """
 
     def __init__(
         self, name: Node, directory: Path, simulation: Simulation, on_line: Callable[[Node, PrintedLine], None]
@@ -155,7 +158,7 @@ class HostClock:
 
 
 class HostOutput:
-    """The file `node.log` of a host. `lines` has the latest ones, and `on_line` is called with each."""
+    """The file `node.log` of a host. `lines` has the latest lines, and `on_line` is called with each."""
 
     def __init__(self, path: Path, on_line: Callable[[PrintedLine], None]) -> None:
         self.descriptor = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o644)

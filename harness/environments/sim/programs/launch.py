@@ -73,7 +73,10 @@ def format_directory(index: int) -> str:
 
 
 class Launcher:
-    """Starts the processes of one run. `directories` are the real ones of the hosts, in the order of `addresses`."""
+    """The launcher of the processes of one run.
+
+    `directories` are the real directories of the hosts, in the order of `addresses`.
+    """
 
     def __init__(self, directories: Sequence[Path], addresses: Mapping[Node, str]) -> None:
         self.lease = ServerLease()
@@ -158,7 +161,10 @@ class Launcher:
 
 
 class SharedCpu:
-    """Pins the calling thread, until `release`. That avoids waking a process on another CPU at every step."""
+    """One CPU to which the calling thread is pinned, until `release`.
+
+    That avoids waking a process on another CPU at every step.
+    """
 
     def __init__(self) -> None:
         self._allowed = os.sched_getaffinity(0)

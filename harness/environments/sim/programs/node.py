@@ -30,7 +30,7 @@ from splitbrain.harness.systems.commands import Commands
 
 
 class ProgramNode:
-    """The node with that `index` among the hosts. `programs` has the running ones, by role."""
+    """The node with that `index` among the hosts. `programs` has the running programs, by role."""
 
     def __init__(self, host: Host, index: int, location: NodeLocation) -> None:
         self.host = host

@@ -57,7 +57,7 @@ class _Draft:
 
 
 class Recorder:
-    """Records a run up to the last of `times_ns`. Without any, it records nothing."""
+    """A recorder of a run up to the last of `times_ns`. Without any, it records nothing."""
 
     def __init__(self, loop: Loop, times_ns: Iterable[int] = ()) -> None:
         self.recording = Recording(loop, times_ns)
@@ -286,7 +286,7 @@ class _Field(NamedTuple):
 
 
 class _Instance:
-    """Stands for any object in a pickle. `parts` are the arguments of its class, and its state."""
+    """A placeholder for any object in a pickle. `parts` are the arguments of its class, and its state."""
 
     parts: list[object]
 
@@ -300,7 +300,7 @@ class _Instance:
 
 
 class _InertUnpickler(pickle.Unpickler):
-    """Imports nothing, and calls none of the functions that a pickle names."""
+    """An unpickler that imports nothing, and calls none of the functions that a pickle names."""
 
     def find_class(self, module: str, name: str) -> object:
         if (module, name) == ("_codecs", "encode"):  # how protocol 2 stores bytes

@@ -130,7 +130,7 @@ def build_filter() -> bytes:
 
 
 class CallHandler:
-    """Answers the calls of one process and its children.
+    """A handler that answers the calls of one process and its children.
 
     A real process is a setup command in another language. It may do anything but open sockets.
     """

@@ -24,7 +24,7 @@ _SLOW_SYNC_NS = 20_000_000
 
 
 class PowerFailedError(Exception):
-    """The node has reached the step of a sync at which its power fails."""
+    """An error for a node that has reached the step of a sync at which its power fails."""
 
 
 class SimDisk:

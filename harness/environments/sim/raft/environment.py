@@ -83,7 +83,9 @@ class _AdminConnection:
 
 
 class SimEnvironment(SimulatedEnvironment):
-    """Simulated nodes. `seed` determines everything that happens; traces go to `directory/<node>/trace.jsonl`.
+    """An environment of simulated Raft nodes.
+
+    `seed` determines everything that happens; traces go to `directory/<node>/trace.jsonl`.
 
     With `sound_disks`, disk faults cannot be injected.
     """
@@ -326,7 +328,7 @@ class SimConnection:
 
 
 class SimTraceFile:
-    """Writes a node's records in batches, which takes a third less time than one by one."""
+    """A trace file that writes a node's records in batches, which takes a third less time than one by one."""
 
     def __init__(self, path: Path, digest: Callable[[bytes], None]) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)

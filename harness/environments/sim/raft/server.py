@@ -443,7 +443,7 @@ def _shuffle_by_connection(waiting: Sequence[tuple[str, Task]], random: Random) 
 
 
 class ReplayBuffer:
-    """Stores the first packet of each sender and kind in every second, so that heartbeats do not displace votes.
+    """A buffer of the first packet of each sender and kind in every second, so that heartbeats do not displace votes.
 
     The latest client updates are stored too: sessions reject older updates, but must remember the results of these.
     """

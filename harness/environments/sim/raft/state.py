@@ -13,7 +13,7 @@ _MAX_ENTRIES = 1000
 
 
 class NodeState(msgspec.Struct, frozen=True, kw_only=True):
-    """What a node holds in memory. `entries` are the last ones of its log, which begins after the entry `base`.
+    """What a node holds in memory. `entries` are the last entries of its log, which begins after the entry `base`.
 
     Only a candidate has `votes`, and only a leader has `match_index` and `next_index`. `registers` maps keys to a value
     and a version, and `sessions` maps sessions to their latest sequence number.

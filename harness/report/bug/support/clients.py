@@ -32,7 +32,7 @@ _NULLS = ("None", "nil", "(nil)")
 
 
 class CannotAskError(Exception):
-    """The client is at fault, so that its failure says nothing about the node."""
+    """An error for which the client is at fault, so that it says nothing about the node."""
 
 
 class Call(NamedTuple):
@@ -123,7 +123,10 @@ def _read_command(node: Node, key: object) -> list[bytes]:
 
 
 class _CommandClient:
-    """Runs a command that prints the key's value as JSON, or each of its elements on a line, or else nothing."""
+    """A client that runs a command.
+
+    The command prints the key's value as JSON, or each of its elements on a line, or else nothing.
+    """
 
     def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
         self._node = node
@@ -168,7 +171,10 @@ def parse_output(output: str, form: str) -> object:
 
 
 class _MethodClient:
-    """Calls the object that `connect` returns, and replaces it after an error. Only one thread may use it."""
+    """A client that calls the object that `connect` returns, and replaces it after an error.
+
+    Only one thread may use it.
+    """
 
     def __init__(self, connect: Callable[[], Any], ask_status: Callable[[], object]) -> None:
         self._connect = connect
@@ -316,7 +322,7 @@ def _load_adapter(settings: Mapping[str, Any]) -> Any:  # noqa: ANN401 - the use
 
 
 class _Placeholder(Exception):  # noqa: N818 - it is not only an error
-    """Stands in for any other class of the harness. An adapter may raise, create or subclass it."""
+    """A placeholder for any other class of the harness. An adapter may raise, create or subclass it."""
 
     def __init__(self, *arguments: object, **fields: object) -> None:
         super().__init__(*arguments)
