@@ -28,7 +28,7 @@ class ViolationSource(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Violation:
-    """Explains why a history is not linearizable.
+    """An explanation of why a history is not linearizable.
 
     - `blocked` is the first operation, by return time, that cannot be linearized.
     - `prefix` is the history up to the return of `blocked`, with the operations still pending marked as indeterminate.

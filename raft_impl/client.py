@@ -41,7 +41,7 @@ class OperationFailedError(OperationError):
 
 
 class OperationUnknownError(OperationError):
-    """The operation may have happened, or may still happen."""
+    """An error for an operation that may have happened, or may still happen."""
 
 
 class Client:

@@ -41,7 +41,10 @@ The state is typed Any so that a step function can declare its own type: `step(t
 
 
 class ModelError(ValueError):
-    """A model is malformed, does not fit the history, or raised an exception. The message is one line."""
+    """An error for a model that is malformed, does not fit the history, or raised an exception.
+
+    The message is one line.
+    """
 
 
 class NotApplicableError(ModelError):
@@ -303,7 +306,7 @@ FUNCTION_FIELDS = (
 
 
 class Projections(NamedTuple):
-    """Divides a model's state into named parts, such as the elements of a set, each with a simpler model.
+    """A division of a model's state into named parts, such as the elements of a set, each with a simpler model.
 
     - `names(operation)` returns the names of the parts that the operation reads or changes.
     - `model(name)` returns the model of a part.

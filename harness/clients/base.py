@@ -16,15 +16,16 @@ from splitbrain.harness.safety.escape import short
 
 
 class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
-    """Raised by a client if the operation certainly did not take effect.
+    """The exception that a client raises if the operation certainly did not take effect.
 
     The message is a short error code, such as the one that the system under test returned.
     """
 
 
 class Indefinite(Exception):  # noqa: N818
-    """Raised by a client if the outcome is indeterminate: the operation may have taken effect, may do so later, or may
-    never do so.
+    """The exception that a client raises if the outcome is indeterminate.
+
+    The operation may have taken effect, may do so later, or may never do so.
     """
 
 

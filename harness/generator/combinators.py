@@ -154,7 +154,7 @@ class _Sequence(Struct, frozen=True):
 
 
 class Synchronize(_Stateless, frozen=True):
-    """Waits until all threads are free, then runs the generator (Jepsen `synchronize`)."""
+    """A generator that waits until all threads are free, then runs the given generator (Jepsen `synchronize`)."""
 
     generator: Generator
 
@@ -194,7 +194,7 @@ class _Operations(_Stateless, frozen=True):
 
 
 class FlipFlop(Struct, frozen=True):
-    """Takes operations from `now` and `then` alternately, until either is exhausted (Jepsen `flip-flop`)."""
+    """A generator that alternates between `now` and `then`, until either is exhausted (Jepsen `flip-flop`)."""
 
     now: Generator
     then: Generator
@@ -211,7 +211,10 @@ class FlipFlop(Struct, frozen=True):
 
 
 class Mix(Struct, frozen=True):
-    """Takes each operation from one of the generators, chosen at random with equal probability (Jepsen `mix`)."""
+    """A generator that mixes several others (Jepsen `mix`).
+
+    It takes each operation from one of the generators, chosen at random with equal probability.
+    """
 
     generators: tuple[Generator, ...]
 
@@ -232,7 +235,10 @@ class Mix(Struct, frozen=True):
 
 
 class AnyOf(Struct, frozen=True):
-    """Takes the next operation from whichever generator has one ready, at random if several do (Jepsen `any`)."""
+    """A generator that merges several others (Jepsen `any`).
+
+    It takes the next operation from whichever generator has one ready, at random if several do.
+    """
 
     generators: tuple[Generator, ...]
 
@@ -298,7 +304,7 @@ def _earlier_wait(first: Waiting, second: Waiting) -> Waiting:
 
 
 class Limit(Struct, frozen=True):
-    """Takes at most `count` operations from the generator (Jepsen `limit`)."""
+    """A generator that takes at most `count` operations from another (Jepsen `limit`)."""
 
     count: int
     generator: Generator
@@ -315,7 +321,7 @@ class Limit(Struct, frozen=True):
 
 
 class TimeLimit(Struct, frozen=True):
-    """Runs the generator for `seconds`, measured from the first call of `next` (Jepsen `time-limit`).
+    """A generator that runs another for `seconds`, measured from the first call of `next` (Jepsen `time-limit`).
 
     `end_ns` is internal state; do not pass it.
     """
@@ -343,7 +349,7 @@ _UNTIL_POLL_NS = 250_000_000
 
 
 class Until(Struct, frozen=True):
-    """Runs the generator until `is_over()` returns true. From then on, `is_over()` must always return true.
+    """A generator that runs another until `is_over()` returns true. From then on, `is_over()` must always return true.
 
     Unlike other generators, this one is not pure, because it depends on outside state.
     """
@@ -365,7 +371,7 @@ class Until(Struct, frozen=True):
 
 
 class After(Struct, frozen=True):
-    """Waits for `seconds` from the first call of `next`, like Jepsen's `sleep`, and then runs the generator.
+    """A generator that waits for `seconds` from the first call of `next`, like Jepsen's `sleep`, and then runs another.
 
     `start_ns` is internal state; do not pass it.
     """
@@ -385,7 +391,7 @@ class After(Struct, frozen=True):
 
 
 class Stagger(Struct, frozen=True):
-    """Spaces operations `seconds` apart on average, across all threads (Jepsen `stagger`).
+    """A generator that spaces operations `seconds` apart on average, across all threads (Jepsen `stagger`).
 
     Each gap is uniformly distributed between `least * seconds` and `(2 - least) * seconds`. So `least=0` behaves like
     Jepsen's `stagger`, and `least=1` gives equal gaps, like Jepsen's `delay`.
@@ -433,7 +439,7 @@ a limit, every outage would end in a burst.
 
 
 class OnThreads(Struct, frozen=True):
-    """Runs `generator` only on the threads for which `choose(thread)` is true.
+    """A generator that runs `generator` only on the threads for which `choose(thread)` is true.
 
     `stream` names the generator's source of random numbers in `Context.streams`, such as "clients".
 
@@ -483,7 +489,7 @@ def nemesis(generator: Generator) -> Generator:
 
 
 class Divided(Struct, frozen=True):
-    """Runs several generators at the same time: `generators[i]` runs on the threads `owners[i]`."""
+    """A generator that runs several generators at the same time: `generators[i]` runs on the threads `owners[i]`."""
 
     owners: tuple[Threads, ...]
     generators: Generators
@@ -497,7 +503,7 @@ class Divided(Struct, frozen=True):
 
 
 class Reserve(_Stateless, frozen=True):
-    """Runs `reserved` on the first `count` threads, and `others` on the remaining threads (Jepsen `reserve`)."""
+    """A generator that runs `reserved` on the first `count` threads, and `others` on the rest (Jepsen `reserve`)."""
 
     count: int
     reserved: Generator
@@ -510,7 +516,7 @@ class Reserve(_Stateless, frozen=True):
 
 
 class EachProcess(Struct, frozen=True):
-    """Gives each process its own copy of the generator, and runs the copies concurrently (Jepsen `each-process`).
+    """A generator that gives each process its own copy of another, and runs them concurrently (Jepsen `each-process`).
 
     After an indeterminate (`info`) operation, the thread continues as a new process, with a new copy.
     """
@@ -539,7 +545,7 @@ class EachProcess(Struct, frozen=True):
 
 
 class PerKey(Struct, frozen=True):
-    """Divides the threads into groups of `group_size`, each of which works on its own key.
+    """A generator that divides the threads into groups of `group_size`, each of which works on its own key.
 
     `make(key)` returns the generator for a key. That generator must put the key in its operations, as in
     `Template("read", key)`. When the generator is exhausted, its group of threads moves to the next unused key. This

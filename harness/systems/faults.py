@@ -26,7 +26,7 @@ FAULT_NAME: Final = r"[A-Za-z][A-Za-z0-9_-]{0,39}"
 
 
 class SkipFault(Exception):  # noqa: N818 - it is no error
-    """Raise this in `Fault.start` if the fault is not possible just now, and there is nothing for `stop` to undo.
+    """The exception to raise in `Fault.start` if the fault is not possible just now, and `stop` has nothing to undo.
 
     The fault is then tried again later, and the run is not inconclusive.
     """
