@@ -243,7 +243,9 @@ def test_the_runner_imports_no_built_in_system_and_no_simulator():
 def imports_of(folder: str) -> set[str]:
     """Return the modules that those in a folder of the harness import, without the name of the harness."""
     graph, prefix = module_graph(), "splitbrain.harness."
-    return {target.removeprefix(prefix) for source, target in graph.edges if source.startswith(f"{prefix}{folder}.")}
+    return {
+        target.removeprefix(prefix) for source, target in graph.edges if f"{source}.".startswith(f"{prefix}{folder}.")
+    }
 
 
 def test_checks_name_no_fault():
@@ -462,6 +464,61 @@ def test_only_a_doubt_in_the_ledger_takes_back_a_verdict():
     judging = find_files(RUN_FOLDERS, lambda node: is_call_of(node, "Check", "Judgement"))
     assert {file.partition("/")[0] for file in judging} == {"checks"}
     assert find_files(["."], lambda node: is_call_of(node, "Excuse", "Downtime")) == {"cluster/ledger.py"}
+
+
+# -- revisions and recovery --------------------------------------------------------------------------------------------
+
+REVISION_NUMBERS = {"revision_number", "behaviour_revision", "FIRST", "LATEST", "BEHAVIOURS", "find_first_revision"}
+
+
+def is_revision_number(node: ast.AST) -> bool:
+    return getattr(node, "attr", getattr(node, "id", None)) in REVISION_NUMBERS
+
+
+def test_code_asks_for_a_behaviour_and_never_for_a_revision():
+    """Before you add a place here, make sure that it only prints or stores the number. If not, use `Test.behaviour`."""
+    places = find_functions(["."], is_revision_number)
+    owners = ("definition/revisions.py:", "definition/default_revision.py:")
+    assert {place for place in places if not place.startswith(owners)} == {
+        # The stored number, and the option that states it.
+        *("definition/test.py:", "definition/test.py:revision_number", "definition/test.py:revision"),
+        *("definition/test.py:behaviour", "definition/test.py:with_revision", "definition/options.py:"),
+        "stored_runs/run.py:",
+        # Commands and tests that repeat a run.
+        *("definition/builder.py:collect_run_options", "stored_runs/run.py:_state_revision"),
+        *("report/regression.py:_format_marker_arguments", "testing/run.py:how_to_repeat"),
+        # Advice.
+        *("definition/profiles.py:find_obstacle", "pytest_plugin.py:_advise_on_revision"),
+        *("run/preload.py:preload_keys", "run/operations/data.py:list_data_warnings"),
+    }
+
+
+def test_recovery_returns_its_findings_instead_of_assigning_them():
+    def assigns_to_another_object(node):
+        is_assigned = isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
+        return is_assigned and ast.unparse(node.value) != "self"
+
+    assert find_functions(["run/recovery"], assigns_to_another_object) == set()
+    assert not imports_of("run.recovery") & {"run.session", "checks.observations"}
+
+
+def test_only_the_clock_of_a_recovery_reads_its_timeouts():
+    def reads_timeout(node):
+        return isinstance(node, ast.Attribute) and re.search(
+            r"recovery_limit_s|system\.convergence_s", ast.unparse(node)
+        )
+
+    assert find_files(["run/recovery"], reads_timeout) == {"run/recovery/clock.py"}
+
+
+@pytest.mark.parametrize(
+    ("package", "folders"),
+    [("run", ["rounds", "recovery", "operations", "files"]), ("compose", ["guess", "running", "model"])],
+)
+def test_the_folders_of_a_package_import_only_later_folders(package, folders):
+    for position, folder in enumerate(folders):
+        earlier = tuple(f"{package}.{other}" for other in folders[:position])
+        assert [name for name in imports_of(f"{package}.{folder}") if name.startswith(earlier)] == []
 
 
 # -- purity ------------------------------------------------------------------------------------------------------------

@@ -58,7 +58,7 @@ class _NodeLogs(Mapping[Node, str]):
 
 
 class _UnrecoveredNodes(Sequence[NodeLocation]):
-    """Stands in for the nodes of a cluster that has not recovered.
+    """A stand-in for the nodes of a cluster that has not recovered.
 
     Their replicas may well differ, and a check that compared them would report the same failure a second time.
     """

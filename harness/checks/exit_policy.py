@@ -13,7 +13,7 @@ from splitbrain.harness.systems.base import System
 
 
 class ExitPolicy(msgspec.Struct, frozen=True):
-    """Which exits fail a run. The defaults are those of the built-in Raft.
+    """The rules for which exits fail a run. The defaults suit the built-in Raft.
 
     `is_strict` is `System.node_exit_is_failure`. `fails_on_signals` is false only for the built-in Raft: it is written
     in Python, so a crash signal says nothing about its code.

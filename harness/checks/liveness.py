@@ -54,7 +54,7 @@ _MIN_FAILURES = 10
 
 
 class Stall(msgspec.Struct, frozen=True):
-    """`count` consecutive failures of one kind of operation, "read" or "update". `error` is that of the last."""
+    """A series of `count` failures of one kind of operation, "read" or "update". `error` is the last error."""
 
     kind: str
     begin_ns: int

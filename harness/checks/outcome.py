@@ -44,7 +44,7 @@ class BrokenInvariant(msgspec.Struct, frozen=True):
 
 
 class BrokenInvariants(Identity, frozen=True, kw_only=True, tag="invariants", tag_field="kind"):
-    """Invariants of Raft that did not hold; `rule` is that of the first."""
+    """A violation of Raft's invariants. `rule` is the rule of the first invariant that did not hold."""
 
     invariants: Sequence[BrokenInvariant]
 

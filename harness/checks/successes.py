@@ -19,6 +19,8 @@ from splitbrain.harness.workloads.auditable import Auditable
 
 
 class Cell(NamedTuple):
+    """A kind of operation at a node."""
+
     kind: str
     node: Node
 

@@ -66,10 +66,3 @@ Revision = Literal[2, 3, 4, 5]
 def find_first_revision(has_behaviour: Callable[[Behaviour], object]) -> int:
     """Return the first revision with some behaviour."""
     return next(number for number, behaviour in BEHAVIOURS.items() if has_behaviour(behaviour))
-
-
-# Until their last users ask for behaviours.
-EPISODES: Final = 2
-CLOSING_AUDIT: Final = 3
-RETIRED_KEYS: Final = 4
-REALISTIC_DATA: Final = 5

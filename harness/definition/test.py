@@ -298,10 +298,6 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
             raise UsageError(f"--preload: it needs revision {needed} or later, not {number}; omit --revision")
         return msgspec.structs.replace(self, behaviour_revision=UNSET if number == FIRST else number)
 
-    def has_revision(self, revision: Revision) -> bool:
-        """Return whether the harness behaves as in that revision or a later one."""
-        return self.revision_number >= revision
-
     def names_fault(self, name: str) -> bool:
         """Return whether the user or the adapter has asked for the fault, or for a profile that needs it."""
         is_named = any(spec.named and spec.name == name for spec in self.as_requested.nemesis)

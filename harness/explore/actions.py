@@ -35,7 +35,7 @@ def name_fault(action: str) -> str:
 
 
 class ActionTurns:
-    """Shares the episodes of one run among the actions. A run may be too short for all, so their order is random."""
+    """The turns of the actions in one run's episodes. A run may be too short for all, so their order is random."""
 
     def __init__(self, random: Random, custom: Collection[str], named: Collection[str]) -> None:
         self._random = random

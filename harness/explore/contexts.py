@@ -22,7 +22,10 @@ MAX_CONTEXTS: Final = 8
 
 
 class Contexts(Struct):
-    """`reachable` has the contexts by activity and point. `hits` counts crashes by profile, point, context and kind."""
+    """The contexts of a sweep's points.
+
+    `reachable` has the contexts by activity and point. `hits` counts crashes by profile, point, context and kind.
+    """
 
     reachable: dict[str, dict[PointName, list[Context]]] = {}
     hits: dict[str, dict[PointName, dict[Context, dict[str, Count]]]] = {}

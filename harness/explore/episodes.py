@@ -43,8 +43,8 @@ _FAILOVER_SHARE = 1 / 4
 
 SERVICE_WAIT_S = 8.0
 """How long to wait for a point during normal service."""
-SURVEY_S = 6.0
-"""How long the nodes serve undisturbed in a survey, which reveals the points of rare work such as compaction."""
+LEARNING_S = 6.0
+"""How long the nodes serve undisturbed to reveal the points of rare work, such as compaction."""
 _FIRST_POINT_WAIT_S = 3.0
 """How long to wait for the point of the crash that causes a recovery. Earlier episodes have reached that point."""
 
@@ -57,7 +57,7 @@ _POSIX = ":model=posix"
 
 
 class Episodes(Struct, frozen=True):
-    """Each method returns the steps of an episode.
+    """The episodes that are possible in a situation. Each method returns the steps of an episode.
 
     `patience_s` bounds a wait for the cluster. `power_failures` has the items that lose power, by kind, and
     `data_losses` those of `wipe` and `damage`. `restart_s` is how long a node takes to restart, once that is known.
@@ -368,7 +368,7 @@ class Episodes(Struct, frozen=True):
         lead = self._wait(0.25, 0.5)  # drawn in any case, so that a retry has the same other draws
         seconds = self.guess_s if aim.is_guess else SERVICE_WAIT_S
         reach = WaitForPoint(seconds, (role,), aim.pattern, context=format_context_pattern(aim.context))
-        return [str(Wait(SURVEY_S)) if aim.is_survey else lead, str(reach)]
+        return [str(Wait(LEARNING_S)) if aim.learns_points else lead, str(reach)]
 
     def _reach_while_starting(self, aim: Aim, role: str) -> str:
         context = format_context_pattern(aim.context)

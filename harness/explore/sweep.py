@@ -125,7 +125,7 @@ _UNPAIRED_SHARE = 1 / 3
 
 
 class Aim(Struct, frozen=True):
-    """Crash in this way at the first point that matches the pattern and is not skipped."""
+    """The aim of an episode: this kind of crash, at the first point that matches the pattern and is not skipped."""
 
     crash: Crash
     pattern: str
@@ -134,7 +134,7 @@ class Aim(Struct, frozen=True):
     """The seed of the episode's own random choices, so that a retry can repeat them."""
     is_guess: bool = False
     """Whether there may be no such point. The episode then gives up sooner."""
-    is_survey: bool = False
+    learns_points: bool = False
     """Whether the nodes first serve undisturbed for a long time, to reveal rare points."""
     first: str | None = None
     """The point of an earlier crash of the same kind, which causes the recovery that this aim is for."""
@@ -199,7 +199,7 @@ class Sweep(Struct):
     - `failures`: the crashes after which a run failed, and which do not count as fixed yet.
     - `seen`: the points of all finished runs.
     - `absent`: the points for which each activity has waited in vain.
-    - `surveyed`: the activities that have had a survey (`Aim.is_survey`).
+    - `learned`: the activities that have served undisturbed to reveal their rare points (`Aim.learns_points`).
     - `without_point`: the rules that were broken without a crash point, and how many runs ago.
     """
 
@@ -209,7 +209,7 @@ class Sweep(Struct):
     failures: list[FailedPoint] = []
     seen: list[PointName] = []
     absent: dict[str, list[PointName]] = {}
-    surveyed: list[str] = []
+    learned: list[str] = field(default_factory=list, name="surveyed")
     contexts: Contexts = field(default_factory=Contexts)
     without_point: dict[str, Count] = {}
 
@@ -246,8 +246,8 @@ class Sweep(Struct):
         targets = {point for point, kind in costs if kind == crash and aim.matches(point)}
         is_guess = targets.issubset(self.absent.get(activity, ()))
         # When no known point is left, let the nodes serve for a long time once, to discover rare points.
-        is_survey = profile == SERVICE and has_tried_all and activity not in self.surveyed
-        aim = replace(aim, is_guess=is_guess, is_survey=is_survey)
+        learns_points = profile == SERVICE and has_tried_all and activity not in self.learned
+        aim = replace(aim, is_guess=is_guess, learns_points=learns_points)
         if profile == RECOVERY:
             is_repeat = lowest > _SECOND_KILL  # even the best points have had their second kill
             aim = self._plan_recovery(aim, random, is_repeat)
@@ -381,9 +381,9 @@ class Sweep(Struct):
             self.absent[activity] = sorted({*self.absent.get(activity, ()), *missed})
         self.reachable[activity] = sorted(passed)
 
-    def note_survey(self, activity: str, passed: Collection[str]) -> None:
+    def note_learned(self, activity: str, passed: Collection[str]) -> None:
         """Add the points of a long period of service. They are worth a full wait."""
-        self.surveyed = sorted({*self.surveyed, activity})
+        self.learned = sorted({*self.learned, activity})
         self.reachable[activity] = sorted({*self.reachable.get(activity, ()), *passed})
         self.absent[activity] = [point for point in self.absent.get(activity, ()) if point not in passed]
 
@@ -431,7 +431,7 @@ class Sweep(Struct):
         self.absent |= other.absent
         self.without_point |= other.without_point
         self.contexts.merge(other.contexts)
-        self.surveyed = sorted({*self.surveyed, *other.surveyed})
+        self.learned = sorted({*self.learned, *other.learned})
         self.note_seen(other.seen)
         for failure in other.failures:
             self.note_outcome(failure, has_failed=True)

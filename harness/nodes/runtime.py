@@ -55,7 +55,7 @@ _ClockReading = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
 
 
 class Origin(msgspec.Struct, frozen=True):
-    """This machine's clock readings at time 0 of a history, used to convert the timestamps of logs and traces.
+    """The readings of this machine's clocks at time 0 of a history, which convert the timestamps of logs and traces.
 
     `clock` identifies the monotonic clock by the machine's boot id, since that clock restarts at each boot. It is
     empty if the nodes' monotonic clocks have drifted, so that their times cannot be converted.

@@ -85,7 +85,7 @@ async def preload_keys(session: Session, actors: Actors) -> None:
 
 
 class _Writer:
-    """Lets every client update fresh keys as fast as it can, until enough are acknowledged or none is for too long.
+    """The writer of a preload. Clients update fresh keys at full speed, until enough are acknowledged or they stall.
 
     A key whose update has failed is not tried again: a second update could hide what became of the first.
     """

@@ -25,7 +25,7 @@ class Inspection(NamedTuple):
 
 
 class Inspected(NamedTuple):
-    """When the run stopped, or None if it ended before; and the command's exit status, or None after a timeout."""
+    """The outcome of an `Inspection`. The time is None if the run ended before, and the status after a timeout."""
 
     monotonic_ns: int | None
     status: int | None
@@ -33,6 +33,8 @@ class Inspected(NamedTuple):
 
 
 class Wrapper(Protocol):
+    """An environment that encloses a whole run."""
+
     inner: str
     """The environment that it encloses."""
     slowdown: float

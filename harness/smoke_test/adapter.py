@@ -33,7 +33,7 @@ def short_repr(value: object) -> str:
 
 
 class Cause(NamedTuple):
-    """Why a client's call failed. `location` is ` (file:line)` in the user's code, or empty."""
+    """The reason why a client's call failed. `location` is ` (file:line)` in the user's code, or empty."""
 
     location: str = ""
     is_timeout: bool = False

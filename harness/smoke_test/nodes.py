@@ -56,7 +56,7 @@ async def check_start(fixture: Fixture) -> str:
 
 
 class _Diagnosis(NamedTuple):
-    """Why a cluster is not healthy. `is_bug` means that the adapter's code is wrong, so that waiting cannot help."""
+    """The reason why a cluster is not healthy. If it `is_bug` of the adapter's code, waiting cannot help."""
 
     message: str
     is_bug: bool = False

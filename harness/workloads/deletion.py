@@ -104,6 +104,8 @@ class Deleting(Auditable):
 
 
 class _Item(Struct, eq=False):
+    """A value or an element, with the series of updates that it is to get."""
+
     updates: Sequence[Template]
     will_be_set_aside: bool
     acknowledged: int = 0

@@ -31,7 +31,7 @@ MIN_REFUSALS = 3
 
 
 class Lock(ObjectWorkload, Auditable):
-    """Acquires and releases."""
+    """A workload that acquires and releases locks."""
 
     about = "acquires and releases locks; mutual exclusion and increasing fencing tokens"
     calls = ("acquire", "release")

@@ -57,7 +57,7 @@ class _AppendsAndPolls(Struct, frozen=True):
 
 
 class _AppendAndPollAll(Struct, frozen=True):
-    """Appends a last record to a log, and polls from the beginning until an operation fails or returns nothing new.
+    """A generator that appends a last record, and polls the log from its start until a poll fails or has no news.
 
     A poll may lag, so one that ends early proves no loss. One that reaches the last record does.
     """
@@ -96,7 +96,7 @@ def _find_end(records: Sequence[Any]) -> int:
 
 
 class Log(Auditable):
-    """Appends and polls."""
+    """A workload that appends to logs and polls them."""
 
     about = "appends to logs and polls them; no lost, duplicated or reordered records, and no conflicting offsets"
     calls = ("append", "poll")

@@ -44,6 +44,8 @@ _MAX_DOUBTFUL_KEYS = 30
 
 
 class _Role(Enum):
+    """The way in which clients use a key."""
+
     BUSY = auto()
     """Clients compete for the key."""
     SINGLE = auto()
@@ -91,6 +93,8 @@ def choose_recent(keys: Sequence[int], random: Random) -> int:
 
 
 class _Key(Struct):
+    """A key that is in use, with its generator and what has been done to it."""
+
     number: int
     role: _Role
     generator: Generator

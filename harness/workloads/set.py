@@ -32,7 +32,7 @@ from splitbrain.harness.workloads.pace import OPERATIONS_PER_KEY, Pace
 
 
 class Set(ObjectWorkload, Deleting):
-    """Adds elements, and reads each set at the end."""
+    """A workload that adds elements, and reads each set at the end."""
 
     about = "adds to sets and reads them at the end; no lost, duplicate or unexpected elements"
     calls = ("add", "members")
@@ -100,7 +100,7 @@ class Set(ObjectWorkload, Deleting):
 
 
 class SetFull(Set):
-    """Adds elements, and reads the sets throughout the run."""
+    """A workload that adds elements, and reads the sets throughout the run."""
 
     name = "set-full"
     about = "adds to sets and reads them; linearizable"

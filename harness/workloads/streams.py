@@ -41,7 +41,7 @@ _MAX_FINAL_ERRORS = 3
 
 
 class Slot(NamedTuple):
-    """Identifies a stream. `number` is `STEADY`, `RESTLESS` or `SLOW`."""
+    """The identity of a stream. `number` is `STEADY`, `RESTLESS` or `SLOW`."""
 
     thread: Thread
     number: int
@@ -172,7 +172,10 @@ def parse_reply(event: Event) -> WatchReply | None:
 
 
 class CatchUp(Struct, frozen=True):
-    """Polls each stream until it has the last put or has not moved for `limit_ns`, and ends it with a final watch."""
+    """A generator that polls each stream until it has the last put, and ends it with a final watch.
+
+    It also ends a stream that has not moved for `limit_ns`.
+    """
 
     streams: Streams
     limit_ns: int

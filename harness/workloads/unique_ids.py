@@ -16,7 +16,7 @@ from splitbrain.harness.workloads.pace import Pace
 
 
 class UniqueIds(ObjectWorkload, Auditable):
-    """Requests identifiers. There is a single ID generator, so operations have no key."""
+    """A workload that requests identifiers. There is a single ID generator, so operations have no key."""
 
     name = "unique-ids"
     about = "generates identifiers; all are unique"

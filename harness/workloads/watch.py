@@ -308,6 +308,8 @@ def _expect_writes(events: Sequence[Event]) -> FindMissing:
 
 
 class Watch(Auditable):
+    """A workload that writes, scans and watches directories."""
+
     about = "writes, scans and watches directories; all must agree on one log of revisions"
     calls: ClassVar[Sequence[str]] = ("put", "delete", "scan", "watch")
     methods: ClassVar[Mapping[str, str]] = {"put-many": "put_many"}
@@ -487,6 +489,8 @@ class Watch(Auditable):
 
 
 class Scan(Watch):
+    """A workload that writes and scans directories."""
+
     about = "writes and scans directories; each scan is a current snapshot"
     calls = ("put", "delete", "scan")
     relaxations = (SESSION_SCANS,)
@@ -494,6 +498,8 @@ class Scan(Watch):
 
 
 class Feed(Watch):
+    """A workload that writes and watches directories."""
+
     about = "writes and watches directories; each stream delivers every change, once and in order"
     calls = ("put", "delete", "watch")
     relaxations = (REDELIVERS,)

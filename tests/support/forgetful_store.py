@@ -114,3 +114,48 @@ class FallsSilent(Eventual):
         if node == "n2" and self.has_paused:
             raise ailing_server.RefusedError("gone")
         return send(method, *arguments)
+
+
+class RefusesForAWhile(Store):
+    """n2 cannot read half of the keys for some seconds. That is only suspicious, since n3 never reads any key."""
+
+    began_s = None
+
+    def handle(self, node, send, method, key, *arguments):
+        self.began_s = self.began_s or time.monotonic()
+        is_damaged = node == "n2" and key % 2 and 2 < time.monotonic() - self.began_s < 5
+        if node == "n3" or (is_damaged and method == "read"):
+            raise ailing_server.RefusedError("checksum error")
+        return send(method, key, *arguments)
+
+
+class ClosesIdleConnections(Eventual):
+    """Correct, but the first call on a connection fails after a pause, as it does with most servers."""
+
+    workloads = ("eventual-register",)
+    convergence_s = 3
+
+    def client(self, node, nodes):
+        return _IdleClient(self, node)
+
+
+class _IdleClient(_Client):
+    used_s = float("inf")
+
+    def call(self, *request):
+        idle_s = time.monotonic() - self.used_s
+        self.used_s = time.monotonic()
+        if idle_s > 2:
+            raise ConnectionResetError("the connection was idle")
+        return super().call(*request)
+
+
+class NeverConverges(Diverges):
+    workloads = ("eventual-register",)
+    convergence_s = 1
+
+    def handle(self, node, send, method, key, *arguments):
+        is_single_call = key > 1_000_000  # of another step of `try`
+        if is_single_call:
+            return send(method, key, *arguments)
+        return super().handle(node, send, method, key, *arguments)

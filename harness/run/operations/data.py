@@ -41,8 +41,8 @@ def list_data_warnings(test: Test, system: System, workload: Workload) -> dict[s
     """Return what the adapter offers, but the workload of a cluster could not test, by topic."""
     warnings = {}
     could_delete = isinstance(workload, Deleting) and workload.client_can_delete and system.can_delete
-    if could_delete and test.behaviour.audit == "at the end" and test.simulates_programs:
-        # That is the default of the pytest marker and of `simulate`, which learn of the deletes from this warning.
+    if could_delete and test.simulates_programs and not test.behaviour.varies_data:
+        # A pinned seed without a revision is repeated with deletes if it has this warning (`testing.run`).
         problem = f"the client can delete, but revision {test.revision_number} has no deletes"
         warnings[DELETES] = f"{problem}; set revision={find_first_revision(lambda behaviour: behaviour.varies_data)}"
     padding = get_padding(workload)

@@ -48,7 +48,7 @@ class _Operation(Struct, frozen=True):
 
 
 class Driver:
-    """Runs generators one after the other, with the same threads and into the same history."""
+    """An executor that runs generators one after the other, with the same threads and into the same history."""
 
     def __init__(
         self,
@@ -185,7 +185,7 @@ class Driver:
 
 
 class Worker:
-    """Owns one thread's client, which is opened on demand and discarded after an indeterminate operation.
+    """The owner of one thread's client, which is opened on demand and discarded after an indeterminate operation.
 
     It is also replaced when `count_address_changes` grows, since it has the addresses with which it was created.
     """

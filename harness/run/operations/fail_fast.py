@@ -40,7 +40,7 @@ def is_due_for_check(length: int, checked_length: int, short_length: int) -> boo
 
 
 class ViolationWatch:
-    """Checks the history so far, key by key, and the exits of nodes. With `--look-for`, only that failure counts."""
+    """A check of the history so far, key by key, and of nodes' exits. With `--look-for`, only that failure counts."""
 
     def __init__(self, test: Test, cluster: Cluster, workload: Workload, recorder: HistoryFile) -> None:
         self.seen_ns: int | None = None

@@ -102,7 +102,7 @@ async def repeat_after_exits(
             break
         is_stuck = clock.is_overdue or number >= _MAX_INTERRUPTED_ATTEMPTS
         if is_stuck and has_audit and exits.can_supervise(exited, clock.began_ns):
-            exits.supervises = True
+            exits.begin_supervising()
             clock.restart()
         elif clock.is_overdue:
             findings = await report_exits(cluster, exited) + findings

@@ -59,16 +59,19 @@ async def report_exits(cluster: Cluster, nodes: Sequence[Node]) -> Findings:
 class ExitWatch:
     """A watch for exits that interrupt the reads of an examination, which then have to begin again.
 
-    A node that is expected to exit regularly may never stay up for a whole audit. So once the watch `supervises`, it
-    starts such a node itself, gives the cluster `limit_s` to become healthy, and lets the reads continue.
+    A node that is expected to exit regularly may never stay up for a whole audit. So after `begin_supervising`, the
+    watch starts such a node itself, gives the cluster `limit_s` to become healthy, and lets the reads continue.
     """
 
     def __init__(self, cluster: Cluster, limit_s: float) -> None:
-        self.supervises = False
+        self._supervises = False
         self._cluster = cluster
         self._limit_s = limit_s
         self._handled_count = 0
         self._is_interrupted = False
+
+    def begin_supervising(self) -> None:
+        self._supervises = True
 
     async def begin_attempt(self) -> int:
         """Note that the reads begin, and return the number of exits so far."""
@@ -82,7 +85,7 @@ class ExitWatch:
         if not cluster.environment.policy.watches_exits:
             return []
         await cluster.exits.poll()
-        if self.supervises and not self._is_interrupted and self._are_expected(self.list_exited(count)):
+        if self._supervises and not self._is_interrupted and self._are_expected(self.list_exited(count)):
             seen_count = len(cluster.exits.seen)
             await start_after_expected_exits(cluster)
             if await cluster.wait_healthy(self._limit_s) is None:
@@ -102,7 +105,7 @@ class ExitWatch:
     def can_supervise(self, exited: Sequence[Node], since_ns: int) -> bool:
         """Return whether the nodes may have exited only because an audit takes long: as expected, and after serving."""
         have_served = all(self._cluster.served_ns.get(node, -1) >= since_ns for node in exited)
-        return not self.supervises and have_served and self._are_expected(exited)
+        return not self._supervises and have_served and self._are_expected(exited)
 
     def _are_expected(self, exited: Sequence[Node]) -> bool:
         """Return whether there are such nodes, and the adapter expects the last exit of each."""

@@ -216,7 +216,7 @@ def _restrict(generator: Generator, threads: Collection[Thread]) -> Generator:
 
 
 class _WhilePossible(msgspec.Struct, frozen=True):
-    """Runs a generator until it waits for threads that it does not have, as that of a custom workload may."""
+    """A generator that ends once it waits for threads that it does not have, as a custom workload's generator may."""
 
     generator: Generator
 

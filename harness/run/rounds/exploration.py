@@ -21,7 +21,7 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.explore.actions import ActionTurns, list_items
-from splitbrain.harness.explore.episodes import SERVICE_WAIT_S, SURVEY_S, Episodes
+from splitbrain.harness.explore.episodes import LEARNING_S, SERVICE_WAIT_S, Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
 from splitbrain.harness.explore.sweep import (
     CRASHES,
@@ -133,8 +133,8 @@ class ExploredScripts:
         unaimed = self._choose_action(cluster, patience_s) if self._profile == profiles.ACTIONS else None
         aim = self._choose_aim() if self._has_points and unaimed is None else None
         self._aim = aim
-        if aim is not None and aim.is_survey:
-            cluster.environment.spawn(self._survey(cluster))
+        if aim is not None and aim.learns_points:
+            cluster.environment.spawn(self._learn_points(cluster))
 
         episodes = self._create_episodes(cluster, patience_s)
         steps = parse_scenario(unaimed or episodes.draw(self._profile, aim))
@@ -193,18 +193,18 @@ class ExploredScripts:
         losses = self._list_data_losses(cluster)
         return Episodes(self._situation, random, patience_s, self._power_failures, losses, self._restart_s, guess_s)
 
-    async def _survey(self, cluster: Cluster) -> None:
+    async def _learn_points(self, cluster: Cluster) -> None:
         """Learn the points that the nodes come to before the episode's first fault."""
         environment = cluster.environment
         points = cluster.environment.points
         assert points is not None
         with suppress(EnvironmentFailure):  # the episode reports it
             before = await points.count_contexts(environment.nodes)
-            await environment.sleep(SURVEY_S)
+            await environment.sleep(LEARNING_S)
             after = await points.count_contexts(environment.nodes)
             passed = group_contexts(after - before)
             with self._memory.open() as sweep:
-                sweep.note_survey(self._activity, passed)
+                sweep.note_learned(self._activity, passed)
                 sweep.contexts.note_passed(self._activity, passed)
 
     async def _time_restart(self, cluster: Cluster) -> None:

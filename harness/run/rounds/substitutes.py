@@ -25,7 +25,7 @@ class _Series(Struct):
 
 
 class SubstituteRounds:
-    """Repeats a script until the wait that missed has been tried in each context that came instead.
+    """The repetitions of a script, until the wait that missed has been tried in each context that came instead.
 
     If a later wait of the script misses its context too, that one gets a whole series for each context of the first.
     """

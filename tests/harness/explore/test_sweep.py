@@ -67,12 +67,12 @@ def test_a_point_that_another_run_saw_is_looked_for_once():
     assert len(play(sweep, 20)) == 19
 
 
-def test_a_point_that_was_missed_gets_a_short_wait_until_a_survey_shows_it():
+def test_a_point_that_was_missed_gets_a_short_wait_until_undisturbed_service_shows_it():
     (sweep := Sweep()).note_miss("p", ["after unlink rare"])
     assert not play(sweep, 1, [])
     sweep.reachable["p"] = ["after unlink rare"]
     assert sweep.choose("p", "p", CRASHES, Random(1)).is_guess
-    sweep.note_survey("p", ["after unlink rare"])
+    sweep.note_learned("p", ["after unlink rare"])
     assert not sweep.choose("p", "p", CRASHES, Random(1)).is_guess
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.definition.revisions import CLOSING_AUDIT, RETIRED_KEYS
+from splitbrain.harness.definition.revisions import LATEST
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -75,7 +75,7 @@ def run_store(tmp_path):
     """Return a function that runs the store. Its keywords are the store's settings and the options of a run."""
 
     def run(workload="register", adapter="AilingStore", **keywords):
-        options = {**DEFAULTS, "revision": RETIRED_KEYS, "scenario": restart("n2"), **keywords}
+        options = {**DEFAULTS, "revision": 4, "scenario": restart("n2"), **keywords}
         options["transactions"] = "registers" if workload == "rw-register" else "lists"
         settings = [f"{name}={options.pop(name)}" for name in ailing_server.SETTINGS if name in options]
         system = f"{ADAPTERS}:{adapter}"
@@ -192,8 +192,23 @@ def test_a_node_that_need_not_serve_but_refuses_its_old_keys_is_unconfirmed(run_
 
 
 @pytest.mark.integration
+def test_a_later_round_keeps_the_warning_of_an_earlier_round(tmp_path):
+    options = {**DEFAULTS, "revision": LATEST, "scenario": restart("n2"), "time_limit": 6}
+    run = run_case(
+        define_case(system=f"{ADAPTERS.with_name('forgetful_store.py')}:RefusesForAWhile", **options), tmp_path
+    )
+    run.assert_valid()
+    audit = run.results.audit
+    assert len(run.results.rounds) > 1
+    assert audit.keys_by_node["n2"] == audit.keys
+    [gap] = audit.unconfirmed
+    assert "checksum error" in gap
+    assert gap in run.results.warnings["audit"]
+
+
+@pytest.mark.integration
 @pytest.mark.parametrize("nodes", sweep([2, 3]))
-def test_a_node_whose_errors_end_the_tour_of_locks_is_unconfirmed(run_store, nodes):
+def test_a_node_whose_errors_end_the_reads_of_locks_is_unconfirmed(run_store, nodes):
     run = run_store("lock", ailment="old-locks", nodes=nodes)
     assert_struck(run, "old-locks")
     run.assert_valid()
@@ -239,7 +254,7 @@ def test_a_custom_workload_keeps_its_operations_and_is_unconfirmed(run_store, tm
 # -- a cluster must do again what it did before
 
 
-@pytest.mark.parametrize("revision", [CLOSING_AUDIT, RETIRED_KEYS])
+@pytest.mark.parametrize("revision", [3, 4])
 def test_a_single_node_that_stays_read_only_has_not_recovered(run_store, revision):
     run = run_store(ailment="read-only", nodes=1, rate=10, scenario=restart("n1"), revision=revision)
     assert_struck(run, "read-only", "n1")
@@ -417,7 +432,7 @@ def test_nodes_that_served_only_while_they_led_need_not_serve(run_store, adapter
 @pytest.mark.integration
 @pytest.mark.parametrize("nodes", sweep([2, 3]))
 def test_a_roll_call_allows_for_a_leader_that_has_moved(run_store, nodes):
-    run = run_store(roles="moving-leader", nodes=nodes, scenario=restart("n1"), revision=CLOSING_AUDIT)
+    run = run_store(roles="moving-leader", nodes=nodes, scenario=restart("n1"), revision=3)
     writes = [event for event in list_before_faults(run) if event.type == "ok" and event.f == "write"]
     assert len({find_node(run, event) for event in writes}) == nodes
     assert run.results.checks["recovery"].verdict == "valid", run.reason

@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from splitbrain import simulate
-from splitbrain.harness.definition.revisions import REALISTIC_DATA, RETIRED_KEYS
 from splitbrain.harness.environments.sim.programs import support
 from support import ailing_server
 
@@ -23,7 +22,7 @@ DEFAULTS = {
     "rate": 40,
     "time_limit": 1,
     "recovery_timeout": 5,
-    "revision": REALISTIC_DATA,
+    "revision": 5,
     "workload": "eventual-register",
     "scenario": ["wait 1s", "start kill on n3", "stop kill"],
 }
@@ -85,7 +84,7 @@ def test_a_replica_without_final_reads_is_not_known_to_agree():
 
 @pytest.mark.slow
 def test_earlier_revisions_wait_in_each_round():
-    [played] = run_store("Eventual", workload="set", revision=RETIRED_KEYS).results.rounds
+    [played] = run_store("Eventual", workload="set", revision=4).results.rounds
     assert played.end - played.begin > CONVERGENCE_S
 
 

@@ -9,7 +9,6 @@ import pytest
 from splitbrain import simulate
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.harness.cli import call
-from splitbrain.harness.definition.revisions import CLOSING_AUDIT, REALISTIC_DATA, RETIRED_KEYS
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -20,7 +19,7 @@ pytestmark = pytest.mark.skipif(bool(support.why_unavailable()), reason="program
 
 ADAPTERS = SUPPORT / "deleting_store.py"
 RESTART = ["wait 1500ms", "start kill on n1", "stop kill", "wait 200ms"]
-DEFAULTS = {"seed": 1, "nodes": 1, "rate": 100, "time_limit": 1, "revision": REALISTIC_DATA, "scenario": RESTART}
+DEFAULTS = {"seed": 1, "nodes": 1, "rate": 100, "time_limit": 1, "revision": 5, "scenario": RESTART}
 WITHOUT_REVISION = {"nodes": 1, "rate": 100, "time_limit": 1, "workload": "register"}
 REPLICATED = {"adapter": "Eventual", "nodes": 3, "scenario": None, "time_limit": 3, "interval": 1}
 
@@ -82,7 +81,7 @@ def test_a_client_that_forwards_every_name_keeps_its_history(run_store):
     run = run_store("register", "revives", "Old")
     assert run.verdict == "valid", run.reason
     assert set(run.results.omissions) == {"deletes", "sizes", "actions"}
-    assert run.results.digest == run_store("register", "revives", "Old", revision=RETIRED_KEYS).results.digest
+    assert run.results.digest == run_store("register", "revives", "Old", revision=4).results.digest
 
 
 @pytest.mark.integration
@@ -108,7 +107,7 @@ def test_the_marker_uses_the_deletes_of_a_client(splitbrain_run):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("adapter", "revision"), [("Small", REALISTIC_DATA), ("Old", CLOSING_AUDIT)])
+@pytest.mark.parametrize(("adapter", "revision"), [("Small", 5), ("Old", 3)])
 def test_the_default_revision_of_a_simulation_depends_on_whether_its_client_can_delete(adapter, revision):
     options = {"system": f"{ADAPTERS}:{adapter}", "seed": 1, "scenario": RESTART, **WITHOUT_REVISION}
     assert simulate(**options).events == simulate(**options, revision=revision).events
@@ -118,15 +117,15 @@ def test_the_default_revision_of_a_simulation_depends_on_whether_its_client_can_
 @pytest.mark.parametrize("is_in_file", [False, True])
 def test_a_stated_revision_is_kept_with_a_warning_if_it_has_no_deletes(tmp_path, is_in_file):
     file = tmp_path / "steps.toml"
-    file.write_text(f"steps = {json.dumps(RESTART)}\nrevision = {CLOSING_AUDIT}")
-    stated = {"scenario": file} if is_in_file else {"scenario": RESTART, "revision": CLOSING_AUDIT}
+    file.write_text(f"steps = {json.dumps(RESTART)}\nrevision = 3")
+    stated = {"scenario": file} if is_in_file else {"scenario": RESTART, "revision": 3}
     run = simulate(system=f"{ADAPTERS}:Small", seed=1, **stated, **WITHOUT_REVISION)
     assert not list_deletes(run)
     assert "deletes" in run.results.warnings
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("options", [{"adapter": "OptedOut"}, {"revision": RETIRED_KEYS}])
+@pytest.mark.parametrize("options", [{"adapter": "OptedOut"}, {"revision": 4}])
 def test_nothing_is_deleted_if_the_adapter_opts_out_or_the_run_is_old(run_store, options):
     run = run_store("register", "revives", **options)
     assert run.verdict == "valid", run.reason

@@ -18,7 +18,7 @@ def test_a_late_recovery_does_not_hide_that_the_attempt_was_interrupted():
     cluster.exits.seen = []
     node_exit = Exit("n1", decode_exit_status(1, 7), 0, 1)
     watch = ExitWatch(cluster, limit_s=1)
-    watch.supervises = True
+    watch.begin_supervising()
 
     count = asyncio.run(watch.begin_attempt())
     cluster.exits.seen.append(node_exit)

@@ -68,6 +68,17 @@ def test_a_mistake_is_named(attempt, mistake, words):
     assert any(words in sentence for sentence in failures), failures
 
 
+def test_a_final_read_on_a_connection_that_was_idle_is_retried(attempt):
+    code, failures, _ = attempt(f"{SUPPORT}/forgetful_store.py:ClosesIdleConnections")
+    assert (code, failures) == (0, [])
+
+
+def test_replicas_that_never_converge_fail_the_concurrent_clients(attempt):
+    code, failures, _ = attempt(f"{SUPPORT}/forgetful_store.py:NeverConverges", "--nodes", "3")
+    assert code == 1
+    assert any("even without faults" in sentence for sentence in failures), failures
+
+
 def test_a_run_names_a_wrong_address_too():
     system = str(SUPPORT / "faulty_adapter.py")
     run = simulate(system=system, tuning="mistake=loopback", nodes=1, nemesis="none", startup_timeout=2, seed=1)

@@ -9,7 +9,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from splitbrain import simulate
-from splitbrain.harness.definition.revisions import RETIRED_KEYS
 from splitbrain.harness.generator import Later
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
 from splitbrain.harness.workloads import WORKLOADS
@@ -113,7 +112,7 @@ def test_the_last_name_that_a_watched_directory_got_rests_after_a_change():
 @pytest.mark.parametrize("name", ["queue", "total-queue", "lock"])
 def test_every_node_is_asked_about_a_key_that_cannot_be_read(name):
     options = {"nodes": 3, "nemesis": "kill", "interval": 1, "time_limit": 2, "rate": 30}
-    run = simulate(seed=1, workload=name, revision=RETIRED_KEYS, **options)
+    run = simulate(seed=1, workload=name, revision=4, **options)
     run.assert_valid()
     faults = [event.index for event in run.events if event.process == "nemesis"]
     stored = {event.key for event in run.events[: faults[0]] if event.type == "ok"}

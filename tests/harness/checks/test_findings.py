@@ -1,0 +1,76 @@
+"""Every examination of a run counts, so a later examination cannot hide what an earlier examination has found."""
+
+import pytest
+
+from splitbrain.checkers.history import Event
+from splitbrain.harness.checks.audit import Audit
+from splitbrain.harness.checks.findings import (
+    FailedAudit,
+    Findings,
+    Lag,
+    Recovery,
+    report_problem,
+    report_unconfirmed,
+    report_unserved,
+)
+from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.checks.results import Coverage, Provenance, build_results
+from splitbrain.harness.gaps import Effect, Gap
+from splitbrain.harness.run.untested import list_run_gaps
+from splitbrain.harness.testing.keywords import define_case
+
+EVENTS = [
+    Event(index=index, time=index, process=0, type=kind, f="write", key=0, value=1)
+    for index, kind in enumerate(["invoke", "ok"])
+]
+
+
+def judge_rounds(*findings):
+    """Return the results of a run whose rounds have found this."""
+    test = define_case(seed=1, nemesis="none", workload="register")
+    audit = Audit(keys=1, keys_by_node={"n1": 1}, successes={})
+    recoveries = [Recovery(findings=each, round_number=number, audit=audit) for number, each in enumerate(findings, 1)]
+    clusters = [judge(test, RunObservations(recoveries=recoveries), EVENTS)]
+    coverage = Coverage(gaps=list_run_gaps(test, test.new_system(), clusters))
+    return build_results(test, clusters, coverage, Provenance())
+
+
+def test_rounds_without_findings_are_valid_without_a_warning():
+    results = judge_rounds(Findings(), Findings())
+    assert (results.verdict, results.warnings) == ("valid", {})
+
+
+@pytest.mark.parametrize(
+    ("findings", "verdict"),
+    [
+        (report_problem("no leader"), "invalid"),
+        (report_unserved([0]), "invalid"),
+        (Findings(failures=(FailedAudit("write no longer succeeds", "rule"),)), "invalid"),
+        (Findings(lag=Lag("n1 lacks 1", is_certain=True, shows_in_history=False)), "invalid"),
+        (Findings(lag=Lag("n1 lacks 1", is_certain=False, shows_in_history=False)), "unknown"),
+    ],
+)
+def test_a_later_round_does_not_take_back_a_failure(findings, verdict):
+    assert judge_rounds(findings, Findings()).checks["recovery"].verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("findings", "topic"),
+    [
+        (report_unconfirmed("n2 did not read a key"), "audit"),
+        (Findings(left_out=frozenset([0])), "audit"),
+        (Findings(damaged=frozenset(["n2"])), "damage"),
+        (Findings(gaps=(Gap(Effect.WARN, "a new stage", "why"),)), "a new stage"),
+    ],
+)
+def test_a_later_round_does_not_take_back_a_warning(findings, topic):
+    results = judge_rounds(findings, Findings())
+    assert (results.verdict, list(results.warnings)) == ("valid", [topic])
+
+
+def test_the_stored_audit_has_what_any_round_could_not_confirm():
+    both = report_unconfirmed("in both")
+    results = judge_rounds(both + report_unconfirmed("early") + Findings(left_out=frozenset([0])), both)
+    assert results.audit.unconfirmed == ["in both", "in round 1, early"]
+    assert results.audit.left_out == 1
