@@ -170,7 +170,7 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
         raise StepFailed(f"a run would fail even without faults: {failure.reason}")
     if result.verdict is Verdict.UNKNOWN:
         raise StepSkipped(f"no verdict: {result.reason}")
-    if not (overlaps := count_overlaps(events, workload.reads)[1]):
+    if not (overlaps := count_overlaps(concurrent, workload.reads)[1]):
         raise StepSkipped(f"no two updates of the same {workload.unit} overlapped")
     calls = f"{sum(event.type == 'invoke' for event in events)} calls by {fixture.test.concurrency} concurrent clients"
     return f"{calls} form a valid history; {overlaps} pairs of updates overlapped"

@@ -39,9 +39,8 @@ class Subscriptions:
                     records = await self._call_agent(node, "follow", kinds=followed, limit_s=_TRACE_WAIT_S)
                     for kind, age_ns in msgspec.convert(records, list[tuple[str, int]]):
                         notify(node, kind, self._runtime.now_ns() - age_ns)
-                    await self._runtime.sleep(
-                        _TRACE_WAIT_S if records else 0
-                    )  # leave the agent free for a triggered fault
+                    # Leave the agent free for a triggered fault.
+                    await self._runtime.sleep(_TRACE_WAIT_S if records else 0)
 
         for node in self._nodes:
             self._runtime.spawn(follow_trace(node))
@@ -56,9 +55,8 @@ class Subscriptions:
                     matches = await self._call_agent(node, "follow_log", patterns=followed, limit_s=_TRACE_WAIT_S)
                     for pattern, line in msgspec.convert(matches, dict[str, str]).items():
                         notify(node, pattern, line)
-                    await self._runtime.sleep(
-                        _TRACE_WAIT_S if matches else 0
-                    )  # leave the agent free for a triggered fault
+                    # Leave the agent free for a triggered fault.
+                    await self._runtime.sleep(_TRACE_WAIT_S if matches else 0)
 
         for node in self._nodes:
             self._runtime.spawn(follow_log(node))

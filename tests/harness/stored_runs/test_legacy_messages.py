@@ -18,6 +18,7 @@ from splitbrain.harness.stored_runs.logs import CitedLine, find_cited_line
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.stored_runs.verification import read_run_row
+from support.observations import examined, judge_run
 
 TEST = define(Options(env="sim", nemesis="none", nodes=1), seed=1)
 POINT = "after truncate wal"
@@ -33,11 +34,11 @@ def run(tmp_path):
     return run
 
 
-def fail(run, **observed):
+def fail(run, observe=RunObservations, **observed):
     """Return the results of a run with two fatal log lines, as JSON values."""
     logs = measure_logs(run, ["n1"], ["node.log"])
-    observations = RunObservations(fatal_log_patterns=["panic", "fatal"], logs=logs, **observed)
-    return json.loads(msgspec.json.encode(judge.judge(TEST, observations, [], None)))
+    observations = observe(fatal_log_patterns=["panic", "fatal"], logs=logs, **observed)
+    return json.loads(msgspec.json.encode(judge_run(TEST, observations, [])))
 
 
 def store(run, results):
@@ -80,7 +81,7 @@ def test_fatal_lines_do_not_depend_on_the_wording(run):
 
 def test_the_deciding_check_and_its_hint_do_not_depend_on_the_wording(run, monkeypatch):
     monkeypatch.setattr(liveness, "_RECOVERY_HINT", "Be patient.")
-    results = fail(run, unserved=[7], is_first_start=True)
+    results = fail(run, examined, unserved=[7], is_first_start=True)
     assert results["reason"].endswith("not served: 7. Be patient.")
     store(run, results | {"reason": results["checks"]["log-patterns"]["reason"]})
     assert report_what_happened(run).endswith("not served: 7.")
