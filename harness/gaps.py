@@ -1,6 +1,6 @@
 """The record of something that a run did not test, and the fields of `results.json` that are derived from it.
 
-Whoever notices a gap chooses its `Effect`, and nothing else has to know where in the results the gap will appear.
+The code that notices a gap chooses its `Effect`, and need not know where in the results the gap will appear.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class Effect(Enum):
     NOTE = auto()
     """Nothing. The gap is listed in `requests` if it has a `request`, and otherwise in `skipped`."""
     WARN_IF_ALL_RUNS = auto()
-    """A campaign warns if all of its runs have a gap with this topic. The gap is listed in `omissions`."""
+    """A campaign warns if all its runs have this topic of `checks.exercised.OMISSIONS`. It is listed in `omissions`."""
     WARN = auto()
     """The run and its campaign warn. The gap is listed in `warnings`."""
     GATE_UNKNOWN = auto()
@@ -41,6 +41,9 @@ class Gap(Struct, frozen=True):
     message: str
     advice: str = ""
     request: str = ""
+
+    def __post_init__(self) -> None:
+        assert self.request or self.effect is not Effect.GATE_UNKNOWN, "the gate looks only at requests"
 
     def __str__(self) -> str:
         return f"{self.message}; {self.advice}" if self.advice else self.message

@@ -19,7 +19,7 @@ def apply_gaps(checks: Mapping[str, Check], gaps: Iterable[Gap]) -> dict[str, Ch
     latest = {gap.topic: gap for gap in select_gaps(gaps, Effect.RUN_UNKNOWN)}
     amended = dict(checks)
     for name, gap in latest.items():
-        if checks[name].verdict is not Verdict.INVALID:
+        if name not in checks or checks[name].verdict is not Verdict.INVALID:
             amended[name] = Check(Verdict.UNKNOWN, f"inconclusive: {gap}")
     return amended
 

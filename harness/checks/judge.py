@@ -66,7 +66,7 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
     requests: Sequence[Request | Gap]
     """What was asked of the cluster. A request that was not met is a gap."""
     gaps: Sequence[Gap]
-    """The other gaps that the ledger and the checks know of."""
+    """The other gaps, from the examinations, the ledger and the checks."""
 
     @property
     def reason(self) -> str:
@@ -130,7 +130,7 @@ def judge(
         points=None if observations.points is None else list_point_rows(observations.points, faults),
         profile=requests.profile,
         requests=requests.outcomes,
-        gaps=[*observations.gaps, *requests.skips, *closing_gaps],
+        gaps=[*observations.list_gaps(), *requests.skips, *closing_gaps],
     )
 
 
@@ -209,7 +209,7 @@ def _amend_checks(
         checks[name] = explain_failure(checks[name], last_round.replica_difference)
     if caveat := _find_caveat(test, events):
         checks |= {name: explain_failure(checks[name], caveat) for name in SAFETY_CHECKS if name in checks}
-    return apply_doubts(apply_gaps(checks, observations.gaps), observations.excuses)
+    return apply_doubts(apply_gaps(checks, observations.list_gaps()), observations.excuses)
 
 
 def _add_findings_of_last_round(observations: RunObservations) -> Findings:
@@ -253,7 +253,7 @@ def _find_deciding_check(
 ) -> str:
     """Return the name of the first check with the merged verdict, unless another says why the run tested nothing."""
     preferred = []
-    if is_untested(NEMESIS_CHECK, observations.gaps):
+    if is_untested(NEMESIS_CHECK, observations.list_gaps()):
         preferred.append("nemesis")
     if observations.failure is not None:
         preferred.append("recovery")

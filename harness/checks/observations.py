@@ -9,7 +9,7 @@ import msgspec
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.exit_policy import ExitPolicy
-from splitbrain.harness.checks.findings import Recovery
+from splitbrain.harness.checks.findings import Recovery, merge_recovery_gaps
 from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.successes import SuccessTable
@@ -122,3 +122,7 @@ class RunObservations(msgspec.Struct):
     def after_healing(self) -> list[Recovery]:
         """The examinations of the healed cluster. There are none if the run did not reach a final phase."""
         return [recovery for recovery in self.recoveries if not recovery.has_lasting_faults]
+
+    def list_gaps(self) -> list[Gap]:
+        """Return the gaps that any examination has found, and then the gaps in the ledger."""
+        return [*merge_recovery_gaps(self.recoveries), *self.gaps]

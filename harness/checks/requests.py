@@ -59,7 +59,7 @@ class Requests:
         ]
         """The faults that have tested something: they have evidence, and clients were answered around them."""
         self.skips = [Gap(Effect.NOTE, name, reason) for name, reason in self._unused.items()]
-        self._skipped = derive_skipped([*observations.gaps, *self.skips])
+        self._skipped = derive_skipped([*observations.list_gaps(), *self.skips])
         self.profile = test.profile
 
         outcomes = list(self._list_faults())
@@ -73,6 +73,7 @@ class Requests:
 
         self.check = self._check([outcome for outcome in outcomes if isinstance(outcome, Gap)])
         self.outcomes = [self._explain(outcome) for outcome in outcomes]
+        self.outcomes += [gap for gap in observations.list_gaps() if gap.request]
 
     def _explain(self, outcome: Request | Gap) -> Request | Gap:
         """Give a gap without a known reason the reason of the check."""

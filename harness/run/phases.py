@@ -2,7 +2,8 @@
 
 Every test is a series of rounds. In a round, clients work while faults are injected, the faults are healed, and the
 cluster is examined. Random faults and schedules are a single round. A `RoundSource` supplies what differs between the
-kinds of test (`run.rounds`), and `run.recovery` decides whether the cluster has recovered.
+kinds of test (`run.rounds`), and `run.recovery` decides whether the cluster has recovered. A test that
+crashes first starts needs a new cluster for each crash, so `run.runner` repeats all these phases (`run.series`).
 
 The phases record a history, and *observations*: what the history does not show, such as the exits of nodes and the
 result of each examination. Afterwards, `run.runner` derives the verdict from both.
@@ -33,8 +34,8 @@ async def run_phases(session: Session, source: RoundSource) -> None:
     async with Teardown(session), abort_on_failure(session):
         await start_nodes(session)
         prepare_forming(session)
-        if not await source.form_cluster():
-            # A crash in the first start has kept the cluster from forming, which the checks will report.
+        if not await source.form_cluster():  # a test of first starts injects its crash in here
+            # That crash has kept the cluster from forming, which the checks will report.
             await collect_observations(session, workers=())
             return
         await watch_cluster(session)
@@ -42,12 +43,13 @@ async def run_phases(session: Session, source: RoundSource) -> None:
         actors = await create_actors(session)
         final_phase = FinalPhase(session, actors)
         with closing(actors.nemesis):
-            if not session.test.tests_first_start:  # that test may need the very first update, so it probes later
+            # A test of the first start may need the very first update, so its source decides when to probe.
+            if not session.test.tests_first_start:
                 await probe_undisturbed_cluster(session, actors)
             await preload_keys(session, actors)
             session.note_beginning()
 
-            # If the rounds of a profile are not possible, or turn out not to be, random faults take their place.
+            # Random faults replace episodes of `explore` that are impossible, or follow episodes that tested nothing.
             source = await source.replace_if_impossible(actors)
             await _play_rounds(session, source, actors, final_phase)
             if successor := await source.find_successor(actors):

@@ -98,6 +98,6 @@ class ClusterSeries:
 
 def _has_passed(cluster: Judgement) -> bool:
     """Return whether a cluster passed its checks. Without faults, it is excused from the check that they happened."""
-    if cluster.faults or is_untested(NEMESIS_CHECK, cluster.observations.gaps):
+    if cluster.faults or is_untested(NEMESIS_CHECK, cluster.observations.list_gaps()):
         return cluster.verdict is Verdict.VALID
     return all(check.verdict is Verdict.VALID for name, check in cluster.checks.items() if name != NEMESIS_CHECK)

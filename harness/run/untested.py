@@ -12,7 +12,7 @@ from splitbrain.harness.checks.exercised import (
     list_coverage_gaps,
     report_omission,
 )
-from splitbrain.harness.checks.findings import add_findings, merge_recovery_gaps, report_left_out
+from splitbrain.harness.checks.findings import add_findings, report_left_out
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.results import sum_points
 from splitbrain.harness.checks.wanted import has_wanted
@@ -42,6 +42,7 @@ def list_run_gaps(test: Test, system: System, clusters: Sequence[Judgement]) -> 
         gaps += _list_unexercised(test, system, clusters)
     if last.has_formed:
         gaps += _list_omissions(test, system, last)
+        gaps += select_gaps(last.gaps, Effect.WARN_IF_ALL_RUNS)
     if test.look_for and last.failed_checks and not has_wanted(test.look_for, last.checks):
         gaps.append(Gap(Effect.WARN, "look-for", f"the run failed, but not with `{short(test.look_for)}`"))
     return gaps
@@ -67,14 +68,9 @@ def _list_unconfirmed(cluster: Judgement) -> list[Gap]:
     """Return what could not be confirmed of one cluster, in any of its examinations."""
     if _is_cut_short(cluster):
         return []
-    recoveries = cluster.observations.after_healing
-    of_recovery = [gap for gap in merge_recovery_gaps(recoveries) if cluster.faults or gap.topic != SILENT]
-    return [
-        *_report_damage(cluster),
-        *report_left_out(recoveries),
-        *of_recovery,
-        *select_gaps(cluster.gaps, Effect.WARN),
-    ]
+    # Without faults, a node that answers no client has nothing to recover from.
+    warnings = [gap for gap in select_gaps(cluster.gaps, Effect.WARN) if cluster.faults or gap.topic != SILENT]
+    return [*_report_damage(cluster), *report_left_out(cluster.observations.after_healing), *warnings]
 
 
 def _report_damage(cluster: Judgement) -> list[Gap]:

@@ -162,7 +162,7 @@ def _join_names(names: Sequence[str]) -> str:
 
 
 async def check_kill(fixture: Fixture) -> str:
-    """Kill the last node, check that its port closes, restart it, and check that it still has its data.
+    """Kill the last node, check that its port closes, restart it, and check that it still returns the data.
 
     The data is checked only if `read back` has passed. The fixture's clients are closed.
     """
@@ -186,7 +186,7 @@ async def check_kill(fixture: Fixture) -> str:
         loss = f"after {node} was killed and restarted, `read` returned {short_repr(actual)} instead of {value}"
         home = "a volume" if isinstance(environment, Deployment) else "`node.data`"
         raise StepFailed(f"{loss}; store data in {home}, and write it before replying")
-    return f"{node} was killed and restarted with its data"
+    return f"{node} was killed and restarted, and still returns the last value"
 
 
 async def require_recovery(fixture: Fixture, fault: str) -> None:

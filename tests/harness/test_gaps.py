@@ -15,7 +15,7 @@ def warn(message, advice=""):
 
 @pytest.mark.parametrize("effect", Effect)
 def test_an_effect_selects_one_place(effect):
-    gaps = [Gap(effect, "stats", "why", "advice")]
+    gaps = [Gap(effect, "stats", "why", "advice", request=FAULT if effect is Effect.GATE_UNKNOWN else "")]
     checks = apply_gaps({"stats": Check(Verdict.VALID, "")}, gaps)
     assert derive_skipped(gaps) == ({"stats": "why"} if effect is Effect.NOTE else {})
     assert derive_omissions(gaps) == ({"stats": "advice"} if effect is Effect.WARN_IF_ALL_RUNS else {})

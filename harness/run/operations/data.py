@@ -16,8 +16,6 @@ from splitbrain.harness.workloads.base import Workload
 from splitbrain.harness.workloads.deletion import Deleting
 from splitbrain.harness.workloads.register import Register
 
-_REVISION_ADVICE = "use --nemesis explore, since other seeds of the simulated Raft keep their old histories"
-
 
 def create_workload(test: Test, system: System) -> Workload:
     """Return a workload for the clients of one cluster. To check a history, `Test.new_workload` is enough."""
@@ -62,9 +60,15 @@ def list_data_omissions(test: Test, system: System, kinds: Collection[str]) -> l
     return gaps
 
 
+def _advise_on_revision(test: Test) -> str:
+    if test.simulates_raft and not test.explore:
+        return "use --nemesis explore, since other seeds of the simulated Raft keep their old histories"
+    return f"use revision {find_first_revision(lambda behaviour: behaviour.varies_data)} or later"
+
+
 def _advise_on_deletes(test: Test, system: System, workload: Workload) -> str:
     if not test.behaviour.varies_data:
-        return _REVISION_ADVICE
+        return _advise_on_revision(test)
     if not system.can_delete:
         return "remove `can_delete` from the adapter or the Compose section"
     advice = "give the client `erase(key)` for registers, or `remove(key, element)` for sets"
@@ -73,7 +77,7 @@ def _advise_on_deletes(test: Test, system: System, workload: Workload) -> str:
 
 def _advise_on_sizes(test: Test, workload: Workload) -> str:
     if not test.behaviour.varies_data:
-        return _REVISION_ADVICE
+        return _advise_on_revision(test)
     advice = "set `max_value_bytes` in the adapter or the Compose section if the client can store strings"
     has_registers = isinstance(workload, Register) and workload.varies_data
     return advice if has_registers else f"add the workload register, and {advice}"

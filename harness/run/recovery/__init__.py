@@ -1,14 +1,14 @@
 """Decide whether a cluster has recovered. `examine` returns a `Recovery`, which `checks.recovery` turns into a verdict.
 
-`_run_stages` has the stages in order. A stage is a function that gets the `Subject` and the `Attempt`, performs
-operations, and returns `Findings`. It assigns to nothing that it is given, and takes its time limits from the clock.
+`_run_stages` has the stages in order. A stage looks at the `Subject`, and returns its `Findings`, unless it only adds
+operations to the history. It assigns to nothing that it is given, and takes its time limits from the clock.
 To add a stage, write such a function in a module of this package, and call it in `_run_stages`.
 
     subject      the cluster under examination, and the means to reach it
     clock        all time limits
     attempts     repeats the stages if a node exits meanwhile; `exits` notices that
     clients      tells when the clients, and not the cluster, may be to blame
-    health       stages: the nodes' `status`, and the adapter's own probe
+    health       stages: the nodes' `status`, and the adapter's own probe; also whether a crashed cluster forms
     keys         stages: the workload's final operations, until some node has served each key
     updates      stages: reads of keys that no operation shows without changing them, such as queues
     probes       stage of the audit: each kind of operation must succeed again

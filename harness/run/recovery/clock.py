@@ -47,9 +47,9 @@ class RecoveryClock:
         self._subject = subject
         self._runtime = subject.cluster.environment
         self.timeout_s = subject.test.recovery_limit_s
-        """The recovery timeout."""
+        """The whole recovery timeout, which each timer gets."""
         self.limit_s = self.timeout_s if needs_whole_timeout else min(self.timeout_s, _SHORT_LIMIT_S)
-        """How long the cluster may take to become healthy, and to serve every key."""
+        """How long the cluster may take to become healthy and serve every key. This may be less than the timeout."""
         self.convergence_s = subject.cluster.system.convergence_s
         self.began_ns = self._runtime.now_ns()
         self._end_ns = self.began_ns + int(self.limit_s * 1e9)
@@ -85,7 +85,7 @@ class RecoveryClock:
             self.keys_deadline_ns = earliest_ns if are_clients_stranded else max(self._end_ns, earliest_ns)
 
     @contextmanager
-    def paused(self) -> Iterator[None]:
+    def postpone_deadline(self) -> Iterator[None]:
         """Postpone the deadline of the final operations by the time that this block takes."""
         began_ns = self._runtime.now_ns()
         yield

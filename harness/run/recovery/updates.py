@@ -89,7 +89,7 @@ async def read_by_updating(subject: Subject, attempt: Attempt, nodes: Sequence[N
                     working.remove(node)
 
     if len(working) > 1:
-        with attempt.clock.paused(), subject.recorder.probing():
+        with attempt.clock.postpone_deadline(), subject.recorder.probing():
             await clients.on_all(range(len(nodes)), read_on)
 
     findings = Findings(

@@ -22,7 +22,7 @@ from splitbrain.harness.run.recovery.health import examine_forming
 from splitbrain.harness.run.rounds.player import create_player
 from splitbrain.harness.run.rounds.scripted import ScriptedRounds
 from splitbrain.harness.run.rounds.scripts import ScriptSource
-from splitbrain.harness.run.rounds.source import Step
+from splitbrain.harness.run.rounds.source import FinalStep
 from splitbrain.harness.run.session import Session
 
 _CALM = Script([Wait(0.5)])
@@ -111,7 +111,7 @@ class CrashedStart(ScriptedRounds):
     def _has_deferred_probes(self) -> bool:
         return False  # this cluster has been disturbed from its start
 
-    def list_steps_after_round(self) -> Sequence[Step]:
+    def list_steps_after_round(self) -> Sequence[FinalStep]:
         # A late exit must be seen now, so that the source of the scripts learns of a failure at its point.
         return (FinalPhase.examine_after_late_exits, *super().list_steps_after_round())
 

@@ -23,7 +23,7 @@ from splitbrain.harness.run.lifecycle import collect_exits, fetch_logs
 from splitbrain.harness.run.operations.fail_fast import is_due_for_check
 from splitbrain.harness.run.rounds.player import RoundPlayer, create_player
 from splitbrain.harness.run.rounds.scripts import ScriptSource
-from splitbrain.harness.run.rounds.source import RoundSource, Step
+from splitbrain.harness.run.rounds.source import FinalStep, RoundSource
 from splitbrain.harness.run.rounds.timed import TimedRound
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.pace import Pace
@@ -137,7 +137,7 @@ class ScriptedRounds(RoundSource):
 
     # -- after each round
 
-    def list_steps_after_round(self) -> Sequence[Step]:
+    def list_steps_after_round(self) -> Sequence[FinalStep]:
         return (self._end_round, FinalPhase.run_custom_checks, self._check_round)
 
     async def _end_round(self, final_phase: FinalPhase) -> None:
@@ -171,7 +171,8 @@ class ScriptedRounds(RoundSource):
         """Return whether a failure is known that ends the rounds: the wanted one, or one that cannot be passed."""
         session = self._session
         observations = session.observations
-        has_failed_under_lasting_faults = any(recovery.findings.failures for recovery in observations.recoveries)
+        under_lasting_faults = (recovery for recovery in observations.recoveries if recovery.has_lasting_faults)
+        has_failed_under_lasting_faults = any(recovery.findings.failures for recovery in under_lasting_faults)
         if session.has_ended_early() or has_failed_under_lasting_faults:
             return True
         if self._has_final_failure(observations.custom_checks):
@@ -213,7 +214,7 @@ class ScriptedRounds(RoundSource):
 
     # -- after the last round
 
-    def list_closing_steps(self) -> Sequence[Step]:
+    def list_closing_steps(self) -> Sequence[FinalStep]:
         if self._has_failed:
             return ()
         if self._accepts_no_updates:

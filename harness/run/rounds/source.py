@@ -11,7 +11,7 @@ from splitbrain.harness.run.actors import Actors
 from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.run.session import Session
 
-Step = Callable[[FinalPhase], Awaitable[None]]
+FinalStep = Callable[[FinalPhase], Awaitable[None]]
 """Something to do after an examination, usually a method of `FinalPhase`."""
 
 
@@ -48,7 +48,7 @@ class RoundSource(ABC):
     async def play_round(self, actors: Actors) -> None:
         """Run the main phase of the next round: the workload, under all faults except the lasting faults."""
 
-    def list_steps_after_round(self) -> Sequence[Step]:
+    def list_steps_after_round(self) -> Sequence[FinalStep]:
         """Return what follows the examination of each round."""
         return ()
 
@@ -59,7 +59,7 @@ class RoundSource(ABC):
         """Release what the rounds have needed."""
 
     @abstractmethod
-    def list_closing_steps(self) -> Sequence[Step]:
+    def list_closing_steps(self) -> Sequence[FinalStep]:
         """Return what follows the last round. The order of these steps is part of the history of a seed."""
 
     async def find_successor(self, actors: Actors) -> RoundSource | None:

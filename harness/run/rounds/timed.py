@@ -23,7 +23,7 @@ from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.triggers import TriggerScheduler
 from splitbrain.harness.run.actors import Actors
 from splitbrain.harness.run.final_phase import FinalPhase
-from splitbrain.harness.run.rounds.source import RoundSource, Step
+from splitbrain.harness.run.rounds.source import FinalStep, RoundSource
 from splitbrain.harness.run.session import Session
 
 
@@ -44,7 +44,7 @@ class TimedRound(RoundSource):
         if session.has_ended_early() or test.max_operations or explicit_schedule.has_open_end(test.schedule or ()):
             observations.main_phase_ends_ns = [environment.now_ns()]
 
-    def list_closing_steps(self) -> Sequence[Step]:
+    def list_closing_steps(self) -> Sequence[FinalStep]:
         return (
             FinalPhase.restart_and_examine,
             FinalPhase.examine_deferred_keys,

@@ -16,6 +16,7 @@ from splitbrain.harness.checks.findings import (
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.results import Coverage, Provenance, build_results
+from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.run.untested import list_run_gaps
 from splitbrain.harness.testing.keywords import define_case
@@ -31,7 +32,7 @@ def judge_rounds(*findings):
     test = define_case(seed=1, nemesis="none", workload="register")
     audit = Audit(keys=1, keys_by_node={"n1": 1}, successes={})
     recoveries = [Recovery(findings=each, round_number=number, audit=audit) for number, each in enumerate(findings, 1)]
-    clusters = [judge(test, RunObservations(recoveries=recoveries), EVENTS)]
+    clusters = [judge(test, RunObservations(recoveries=recoveries, leadership=Leadership()), EVENTS)]
     coverage = Coverage(gaps=list_run_gaps(test, test.new_system(), clusters))
     return build_results(test, clusters, coverage, Provenance())
 
@@ -74,3 +75,17 @@ def test_the_stored_audit_has_what_any_round_could_not_confirm():
     results = judge_rounds(both + report_unconfirmed("early") + Findings(left_out=frozenset([0])), both)
     assert results.audit.unconfirmed == ["in both", "in round 1, early"]
     assert results.audit.left_out == 1
+
+
+@pytest.mark.parametrize(
+    ("gap", "is_shown"),
+    [
+        (Gap(Effect.NOTE, "topic", "why"), lambda results: "topic" in results.skipped),
+        (Gap(Effect.WARN_IF_ALL_RUNS, "topic", "why"), lambda results: "topic" in results.omissions),
+        (Gap(Effect.GATE_UNKNOWN, "topic", "why", request="fault"), lambda results: results.requests[-1].is_required),
+        (Gap(Effect.RUN_UNKNOWN, "recovery", "why"), lambda results: results.checks["recovery"].verdict == "unknown"),
+        (Gap(Effect.RUN_UNKNOWN, "no check", "why"), lambda results: results.verdict == "unknown"),
+    ],
+)
+def test_a_gap_of_a_stage_has_its_effect_from_any_round(gap, is_shown):
+    assert is_shown(judge_rounds(Findings(gaps=(gap,)), Findings()))
