@@ -116,7 +116,8 @@ class TestRuns:
         results = judge(tmp_path, services, ["/same/db/log", "/parent/a/db/log", "/part/log", "/data/db/log"], steps)
         assert results["verdict"] == verdict, results["reason"]
         assert not [topic for topic in results["warnings"] if topic.startswith("service ")]
-        assert Path(tmp_path, results["run"], "helper-logs/early.log").read_text().endswith("seen\n")
+        # The engine copies the output and the error of `touch` separately, so either may come first.
+        assert "seen" in Path(tmp_path, results["run"], "helper-logs/early.log").read_text().splitlines()
         assert not (tmp_path / "all").exists()
 
     @pytest.mark.parametrize(
