@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from splitbrain.harness.gaps import Effect, Gap, derive_warnings
+from splitbrain.harness.gaps import Effect, Gap
 
 TEARDOWN = "teardown"
 """The topic of what could not be removed or undone."""
@@ -30,8 +30,3 @@ class Warnings:
     def include(self, other: Warnings) -> None:
         """Add warnings that have been shown already, such as the warnings from before the run."""
         self.gaps += [gap for gap in other.gaps if gap not in self.gaps]
-
-    @property
-    def by_topic(self) -> dict[str, str]:
-        """One text for each topic, as in `results.json`."""
-        return derive_warnings(self.gaps)

@@ -45,11 +45,11 @@ class Competition:
         await self._driver.drive(TimeLimit(duration_s, session.workload.generator(pace)))
 
     async def examine(self) -> Recovery:
-        """Examine all keys. Without a fault, there is nothing to recover from, so the wait for the cluster is short."""
+        """Examine all keys, with the time limits of a run."""
         session = self._session
         session.keys.include_all_keys()
         subject = create_subject(session, self._driver, self._workers)
-        return await examine(subject, Healing(needs_whole_timeout=False), earlier=(), wants_audit=True)
+        return await examine(subject, Healing(), earlier=(), wants_audit=True)
 
     def close(self) -> None:
         for worker in self._workers:

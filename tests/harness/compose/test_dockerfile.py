@@ -9,6 +9,7 @@ import pytest
 from splitbrain.harness.compose.model.project import Project
 from splitbrain.harness.compose.running.dockerfile import replace_images
 from splitbrain.harness.compose.running.images import _BuildPlan
+from splitbrain.harness.gaps import derive_warnings
 from support.compose import require_compose, write_project
 
 
@@ -73,6 +74,6 @@ def test_files_and_inline_text_are_rebased_and_an_unreadable_one_causes_a_warnin
     tag, *_ = map(plan.add, ["base", "file", "inline"])
     assert Path(plan.builds["file"]["build"]["dockerfile"]).read_bytes() == b"FROM %b\n# caf\xe9\r\n" % tag.encode()
     assert plan.builds["inline"]["build"]["dockerfile_inline"].split() == ["FROM", tag]
-    assert not project.warnings.by_topic
+    assert not project.warnings.gaps
     plan.add("foreign")
-    assert "foreign" in project.warnings.by_topic["project"]
+    assert "foreign" in derive_warnings(project.warnings.gaps)["project"]

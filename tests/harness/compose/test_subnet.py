@@ -15,6 +15,7 @@ import pytest
 from splitbrain.harness.compose.model import network
 from splitbrain.harness.compose.running import subnet
 from splitbrain.harness.environments.docker import resources
+from splitbrain.harness.gaps import derive_warnings
 from splitbrain.harness.nodes.warnings import Warnings
 from support.compose import find_shell_image, run, write_project
 
@@ -77,7 +78,7 @@ def test_a_run_waits_only_for_another_run_and_only_if_its_image_needs_that(monke
     if not is_kept:
         doubt = asyncio.run(claim.check_moved(["10.5.0.11"], False))
         assert bool(doubt) == is_in_image
-        assert "--subnet" in claim.warnings.by_topic["subnet"]
+        assert "--subnet" in derive_warnings(claim.warnings.gaps)["subnet"]
 
 
 @pytest.mark.docker

@@ -79,6 +79,15 @@ def test_replicas_that_never_converge_fail_the_concurrent_clients(attempt):
     assert any("even without faults" in sentence for sentence in failures), failures
 
 
+def test_a_replica_without_final_reads_does_not_pass_the_concurrent_clients(capsys, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    adapter = f"{SUPPORT}/forgetful_store.py:FallsSilent"
+    call(["try", adapter, "--env", "sim", "--workload", "eventual-register", "--recovery-timeout", "2", "--json"])
+    outcomes = {step["step"]: step["outcome"] for step in json.loads(capsys.readouterr().out)["steps"]}
+    assert (outcomes["read back"], outcomes["compete"]) == ("right", "not tried")
+
+
 def test_a_run_names_a_wrong_address_too():
     system = str(SUPPORT / "faulty_adapter.py")
     run = simulate(system=system, tuning="mistake=loopback", nodes=1, nemesis="none", startup_timeout=2, seed=1)
