@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.audit import AUDIT, Audit
+from splitbrain.harness.checks.obligations import FAILED, MET, Evidence, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.gaps import Effect, Gap, merge_gaps
 
@@ -33,6 +34,8 @@ class FailedAudit(Struct, frozen=True):
 
     problem: str
     rule: str
+    advice: str = ""
+    evidence: Evidence | None = None
 
 
 class Lag(Struct, frozen=True):
@@ -50,6 +53,7 @@ class Lag(Struct, frozen=True):
 class Findings(Struct, frozen=True, kw_only=True):
     """The result of a stage of an examination. The results of several stages are added with `+`."""
 
+    obligations: tuple[Obligation, ...] = ()
     failures: tuple[Unhealthy | Unserved | FailedAudit, ...] = ()
     lag: Lag | None = None
     doubts: tuple[str, ...] = ()
@@ -70,6 +74,7 @@ class Findings(Struct, frozen=True, kw_only=True):
 
     def __add__(self, later: Findings) -> Findings:
         return Findings(
+            obligations=self.obligations + later.obligations,
             failures=self.failures + later.failures,
             lag=self.lag or later.lag,
             doubts=self.doubts + later.doubts,
@@ -109,6 +114,20 @@ def report_doubt(reason: str | None) -> Findings:
 def report_unconfirmed(message: str, advice: str = "") -> Findings:
     """Return the findings of an audit that has seen something neither work nor fail."""
     return Findings(gaps=(Gap(Effect.WARN, AUDIT, message, advice),))
+
+
+def report_obligations(obligations: Sequence[Obligation]) -> Findings:
+    """Return the obligations, together with the failures and the gaps that follow from their outcomes."""
+    return sum(map(_derive_findings, obligations), Findings(obligations=tuple(obligations)))
+
+
+def _derive_findings(obligation: Obligation) -> Findings:
+    if obligation.outcome == MET:
+        return Findings()
+    if obligation.outcome != FAILED or obligation.if_failed == "warning":
+        return report_unconfirmed(obligation.problem, obligation.advice)
+    failure = FailedAudit(obligation.problem, obligation.rule, obligation.advice, obligation.evidence)
+    return Findings(failures=(failure,))
 
 
 class Recovery(Struct, frozen=True, kw_only=True):

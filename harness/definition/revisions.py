@@ -38,6 +38,16 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether a step of a round stops waiting for a node that has exited."""
     shortens_convergence: bool = False
     """Whether only the last examination of a run waits in full for eventual consistency."""
+    has_obligations: bool = False
+    """Whether an audit is a list of obligations with one deadline, and asks of a node only what it has proved."""
+    follows_acceptance: bool = False
+    """Whether more updates go to the nodes that accept a key, once another node has refused it."""
+    reads_every_copy: bool = False
+    """Whether a run of `explore` ends with reads under each leader, and with a restart of all nodes."""
+    limits_keys: bool = False
+    """Whether a built-in workload keeps to the adapter's `max_keys`."""
+    closes_clients_in_order: bool = False
+    """Whether the clients of a simulated program are closed in an order that does not depend on the heap."""
 
 
 _FIRST = Behaviour()
@@ -53,13 +63,21 @@ _FIFTH = replace(
     notices_exits=True,
     shortens_convergence=True,
 )
+_SIXTH = replace(
+    _FIFTH,
+    has_obligations=True,
+    follows_acceptance=True,
+    reads_every_copy=True,
+    limits_keys=True,
+    closes_clients_in_order=True,
+)
 
-BEHAVIOURS: Mapping[int, Behaviour] = {1: _FIRST, 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH}
+BEHAVIOURS: Mapping[int, Behaviour] = {1: _FIRST, 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH}
 
 FIRST: Final = min(BEHAVIOURS)
 LATEST: Final = max(BEHAVIOURS)
 
-Revision = Literal[2, 3, 4, 5]
+Revision = Literal[2, 3, 4, 5, 6]
 """The revisions that a test can store. A test without a revision has the first."""
 
 

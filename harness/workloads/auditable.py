@@ -6,6 +6,8 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.history import Event, Key
 from splitbrain.checkers.history.display import format_values
 from splitbrain.checkers.models.properties import FINAL_READ
@@ -96,6 +98,10 @@ class Auditable(Workload):
     def find_keys(self, event: Event | Template) -> Sequence[Key]:
         """Return the keys of an operation."""
         return [event.key]
+
+    def rename_keys(self, event: Event, rename: Callable[[Key], Key]) -> Event:
+        """Return the same operation on other keys."""
+        return replace(event, key=rename(event.key))
 
     def shows_success(self, completion: Event) -> bool:
         """Return whether the completion shows that its kind of operation works."""

@@ -29,6 +29,8 @@ class Subject(Struct, frozen=True, kw_only=True):
     clients: NodeClients
     recorder: HistoryFile
     success_table: SuccessTable | None
+    spares_old_keys: bool = False
+    """Whether the keys will be read again after a restart or under other leaders. An update would hide their damage."""
 
     @property
     def audited(self) -> Auditable:

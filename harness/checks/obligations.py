@@ -1,0 +1,91 @@
+"""What an audit asks of a healed cluster, and how each such obligation has ended.
+
+The stages of `run.recovery` return obligations. `checks.findings` derives the failures and the warnings from them, and
+`checks.audit` the line that says what was looked at.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.environments.base import Node
+
+MET: Final = "met"
+FAILED: Final = "failed"
+NOT_TRIED: Final = "not tried"
+
+# The topics of obligations. Programs may rely on these names.
+EVERY_KEY: Final = "every key"
+"""Some node serves each key."""
+ANY_NODE: Final = "any node"
+"""A kind of operation succeeds at some node."""
+ONE_NODE: Final = "one node"
+"""A kind of operation succeeds at a node that has served it before."""
+NEW_KEY: Final = "new key"
+"""Some node accepts an update of a key that has never been used."""
+OLD_KEY: Final = "old key"
+"""Some node accepts each kind of update of a key that holds data."""
+SIZE: Final = "size"
+"""Some node accepts a value as large as one that was accepted before."""
+READS: Final = "reads"
+"""The keys are read through a node."""
+CATCH_UP: Final = "catch-up"
+"""A node whose reads may lag shows every acknowledged update."""
+LEADER: Final = "leader"
+"""The keys are read while a node leads, so that the answers come from its own copy."""
+RESTART: Final = "restart"
+"""All nodes are restarted before the keys are read again, so that the answers come from their disks."""
+
+
+class Evidence(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Where an obligation has failed: a key with its last acknowledged update, and a node with its typical error."""
+
+    key: Key = None
+    last_update: str = ""
+    node: Node | None = None
+    error: str = ""
+
+
+class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Something that a healed cluster has to do, and its outcome.
+
+    - `kind` is the kind of operation, if the `topic` is about one.
+    - `nodes` have met the obligation, or else were asked to. `keys` counts the keys on which it was met.
+    - `if_failed` is what a failure does to the run. An obligation that was not tried causes a warning.
+    - `problem` says why the obligation was not met, and `advice` what the user can do about that.
+    - `rule` goes into the signature of a failure, and must never change.
+    """
+
+    topic: str
+    outcome: Literal["met", "failed", "not tried"]
+    kind: str = ""
+    nodes: tuple[Node, ...] = ()
+    keys: int = 0
+    if_failed: Literal["invalid", "unknown", "warning"] = "invalid"
+    problem: str = ""
+    advice: str = ""
+    rule: str = ""
+    evidence: Evidence | None = None
+
+
+def combine_met(obligations: Iterable[Obligation]) -> list[Obligation]:
+    """Return the obligations, with one entry for all the keys or sizes of a sample that have met theirs."""
+    combined: list[Obligation] = []
+    positions: dict[tuple[str, str], int] = {}
+    for obligation in obligations:
+        sample = obligation.topic, obligation.kind
+        if obligation.outcome != MET or obligation.topic not in (NEW_KEY, OLD_KEY, SIZE):
+            combined.append(obligation)
+        elif sample not in positions:
+            positions[sample] = len(combined)
+            combined.append(obligation)
+        else:
+            earlier = combined[positions[sample]]
+            nodes = tuple(sorted({*earlier.nodes, *obligation.nodes}))
+            combined[positions[sample]] = replace(earlier, nodes=nodes, keys=earlier.keys + obligation.keys)
+    return combined
