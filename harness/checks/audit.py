@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec import Struct
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.checkers.history.display import pluralize
+from splitbrain.harness.checks.obligations import EVERY_KEY, LEADER, MET, NEW_KEY, OLD_KEY, READS, RESTART, Obligation
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
@@ -26,6 +27,7 @@ class Audit(Struct, frozen=True):
     - `successes` has the nodes at which each kind of operation succeeded.
     - `left_out` counts the keys that any examination had no time to read through some node.
     - `unconfirmed` says what else any examination could not look at.
+    - `obligations` are those of the audit, and the unmet obligations of earlier audits. Early revisions have none.
     """
 
     keys: int
@@ -33,6 +35,26 @@ class Audit(Struct, frozen=True):
     successes: Mapping[str, Sequence[Node]]
     left_out: int = 0
     unconfirmed: Sequence[str] = ()
+    obligations: Sequence[Obligation] = ()
+
+
+def summarize_obligations(test: Test, obligations: Iterable[Obligation]) -> Audit:
+    """Return what the obligations of an audit have looked at."""
+    keys = 0
+    keys_by_node = dict.fromkeys(test.nodes, 0)
+    successes = defaultdict[str, set[Node]](set)
+    for obligation in obligations:
+        if obligation.topic == EVERY_KEY:
+            keys = max(keys, obligation.keys)
+        if obligation.topic == READS and obligation.keys:
+            keys_by_node |= dict.fromkeys(obligation.nodes, obligation.keys)
+        if obligation.kind and (obligation.outcome == MET or obligation.keys):
+            successes[obligation.kind].update(obligation.nodes)
+    return Audit(keys, keys_by_node, _sort_successes(test, successes))
+
+
+def _sort_successes(test: Test, successes: Mapping[str, Collection[Node]]) -> dict[str, list[Node]]:
+    return {kind: sorted(successes[kind], key=test.nodes.index) for kind in sorted(successes)}
 
 
 def summarize_audit(test: Test, workload: Workload, final: Iterable[Event]) -> Audit:
@@ -54,7 +76,7 @@ def summarize_audit(test: Test, workload: Workload, final: Iterable[Event]) -> A
     return Audit(
         keys=len(set[Key]().union(*keys.values())),
         keys_by_node={node: len(keys[node]) for node in test.nodes},
-        successes={kind: sorted(successes[kind], key=test.nodes.index) for kind in sorted(successes)},
+        successes=_sort_successes(test, successes),
     )
 
 
@@ -86,4 +108,35 @@ def describe_audit(audit: Audit) -> str:
         place = "every node" if len(nodes) == node_count > 1 else ", ".join(nodes)
         kinds_by_place[place].append(kind)
     successes = [f"{', '.join(kinds)} succeeded at {place}" for place, kinds in kinds_by_place.items()]
-    return "; ".join([f"{keys} read through {through}", *successes])
+    return "; ".join(
+        [f"{keys} read through {through}", *successes, *_describe_samples(audit), *_describe_copies(audit)]
+    )
+
+
+def _list_met(audit: Audit, topic: str) -> list[Obligation]:
+    return [obligation for obligation in audit.obligations if obligation.topic == topic and obligation.outcome == MET]
+
+
+def _describe_samples(audit: Audit) -> list[str]:
+    counts = {topic: sum(met.keys for met in _list_met(audit, topic)) for topic in (OLD_KEY, NEW_KEY)}
+    samples = [f"{count} {pluralize(topic, count)}" for topic, count in counts.items() if count]
+    return [f"{' and '.join(samples)} accepted updates"] if samples else []
+
+
+def _describe_copies(audit: Audit) -> list[str]:
+    """Say whose copies were read. A node may forward its reads, so only those of a leader are known to be its own."""
+    if not audit.obligations:
+        return []
+    clauses = []
+    leaders_by_moment = defaultdict[str, list[Node]](list)
+    for met in _list_met(audit, LEADER):
+        leaders_by_moment[met.kind] += met.nodes
+    for moment, leaders in leaders_by_moment.items():
+        clauses.append(f"keys were read with {', '.join(sorted(leaders))} as the leader {moment}".strip())
+    if _list_met(audit, RESTART):
+        clauses.append("all nodes were restarted before the last reads")
+    clauses += dict.fromkeys(met.problem for met in _list_met(audit, LEADER) if met.problem)
+    readers = [node for node, keys in audit.keys_by_node.items() if keys]
+    if len(readers) > 1 and not leaders_by_moment:
+        clauses.append("a node may have answered from another node's copy")
+    return clauses

@@ -187,9 +187,11 @@ def is_timeout_error(error: object) -> bool:
 
 def describe_last_error(error: object, operation_timeout_s: float) -> str:
     """Return `last error: ...`, with the setting to change if the error is a timeout."""
-    text = f"last error: {error}"
-    if is_timeout_error(error):
-        text += (
-            f"; if operations need more than {operation_timeout_s:g} s, raise {describe_setting('operation_timeout')}"
-        )
-    return text
+    return f"last error: {error}{advise_on_timeout(error, operation_timeout_s)}"
+
+
+def advise_on_timeout(error: object, operation_timeout_s: float) -> str:
+    """Return a clause, with its semicolon, that names the setting to change. Only a timeout has such a clause."""
+    if not is_timeout_error(error):
+        return ""
+    return f"; if operations need more than {operation_timeout_s:g} s, raise {describe_setting('operation_timeout')}"

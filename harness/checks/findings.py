@@ -9,9 +9,25 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.audit import AUDIT, Audit
-from splitbrain.harness.checks.obligations import FAILED, MET, Evidence, Obligation
+from splitbrain.harness.checks.obligations import (
+    CATCH_UP,
+    LEADER,
+    MET,
+    NOT_TRIED,
+    RESTART,
+    Evidence,
+    Obligation,
+    combine_met,
+    describe_evidence,
+)
+from splitbrain.harness.checks.outcome import MAX_STORED_KEYS
+from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.gaps import Effect, Gap, merge_gaps
+
+_MAX_EARLIER_OBLIGATIONS = 100
+
+MISSING_DATA_RULE = "acknowledged data stays missing"
 
 
 class Unhealthy(Struct, frozen=True):
@@ -27,6 +43,7 @@ class Unserved(Struct, frozen=True):
     """A failure of the final operations: no node has served these keys."""
 
     keys: Sequence[Key]
+    evidence: Evidence | None = None
 
 
 class FailedAudit(Struct, frozen=True):
@@ -48,6 +65,7 @@ class Lag(Struct, frozen=True):
     message: str
     is_certain: bool
     shows_in_history: bool
+    evidence: Evidence | None = None
 
 
 class Findings(Struct, frozen=True, kw_only=True):
@@ -88,8 +106,12 @@ class Findings(Struct, frozen=True, kw_only=True):
         )
 
     @property
+    def unserved(self) -> Unserved:
+        return next((failure for failure in self.failures if isinstance(failure, Unserved)), Unserved(()))
+
+    @property
     def unserved_keys(self) -> Sequence[Key]:
-        return next((failure.keys for failure in self.failures if isinstance(failure, Unserved)), ())
+        return self.unserved.keys
 
     @property
     def main_failure(self) -> Unhealthy | FailedAudit | None:
@@ -102,9 +124,9 @@ def report_problem(problem: str | None) -> Findings:
     return Findings() if problem is None else Findings(failures=(Unhealthy(problem),))
 
 
-def report_unserved(keys: Sequence[Key]) -> Findings:
+def report_unserved(keys: Sequence[Key], evidence: Evidence | None = None) -> Findings:
     """Return the findings of final operations that have left these keys unserved, if any."""
-    return Findings(failures=(Unserved(keys),)) if keys else Findings()
+    return Findings(failures=(Unserved(keys, evidence),)) if keys else Findings()
 
 
 def report_doubt(reason: str | None) -> Findings:
@@ -118,16 +140,27 @@ def report_unconfirmed(message: str, advice: str = "") -> Findings:
 
 def report_obligations(obligations: Sequence[Obligation]) -> Findings:
     """Return the obligations, together with the failures and the gaps that follow from their outcomes."""
-    return sum(map(_derive_findings, obligations), Findings(obligations=tuple(obligations)))
+    findings = sum(map(_derive_findings, obligations), Findings(obligations=tuple(obligations)))
+    # Keys that no node serves explain why a kind or a node has failed, and baselines know that signature.
+    unserved = tuple(failure for failure in findings.failures if isinstance(failure, Unserved))
+    return replace(findings, failures=unserved or findings.failures)
 
 
 def _derive_findings(obligation: Obligation) -> Findings:
-    if obligation.outcome == MET:
+    problem = obligation.problem
+    if obligation.outcome == MET or (obligation.outcome == NOT_TRIED and not problem):
         return Findings()
-    if obligation.outcome != FAILED or obligation.if_failed == "warning":
-        return report_unconfirmed(obligation.problem, obligation.advice)
-    failure = FailedAudit(obligation.problem, obligation.rule, obligation.advice, obligation.evidence)
-    return Findings(failures=(failure,))
+    if obligation.outcome == NOT_TRIED or obligation.if_failed == "warning":
+        return report_unconfirmed(problem + describe_evidence(obligation.evidence), obligation.advice)
+    if obligation.if_failed == "unknown":
+        gap = Gap(Effect.RUN_UNKNOWN, RECOVERY, problem, obligation.advice)
+        return Findings(lag=Lag(problem, is_certain=False, shows_in_history=False), gaps=(gap,))
+    if obligation.topic == CATCH_UP:
+        lag = Lag(problem, is_certain=True, shows_in_history=not obligation.rule, evidence=obligation.evidence)
+        return Findings(lag=lag)
+    if obligation.unserved:
+        return report_unserved(obligation.unserved, obligation.evidence)
+    return Findings(failures=(FailedAudit(problem, obligation.rule, obligation.advice, obligation.evidence),))
 
 
 class Recovery(Struct, frozen=True, kw_only=True):
@@ -162,13 +195,27 @@ def merge_audits(recoveries: Sequence[Recovery]) -> Audit | None:
     if not recoveries or recoveries[-1].audit is None:
         return None
     unconfirmed = [str(gap) for gap in merge_recovery_gaps(recoveries) if gap.topic == AUDIT]
-    return replace(recoveries[-1].audit, left_out=len(add_findings(recoveries).left_out), unconfirmed=unconfirmed)
+    left_out = len(add_findings(recoveries).left_out)
+    obligations = _merge_obligations(recoveries)
+    return replace(recoveries[-1].audit, left_out=left_out, unconfirmed=unconfirmed, obligations=obligations)
+
+
+def _merge_obligations(recoveries: Sequence[Recovery]) -> list[Obligation]:
+    """Return the obligations of the last examination, after earlier obligations that are unmet or not repeated."""
+    *earlier, last = recoveries
+    kept = [
+        obligation
+        for obligation in add_findings(earlier).obligations
+        if obligation.topic in (LEADER, RESTART) or (obligation.outcome != MET and obligation.problem)
+    ]
+    obligations = combine_met([*kept[-_MAX_EARLIER_OBLIGATIONS:], *last.findings.obligations])
+    return [replace(obligation, unserved=obligation.unserved[:MAX_STORED_KEYS]) for obligation in obligations]
 
 
 def report_left_out(recoveries: Sequence[Recovery]) -> list[Gap]:
     """Return a gap if any examination had no time to read some keys through every node."""
     audit = merge_audits(recoveries)
-    if audit is None or not audit.left_out:
+    if audit is None or not audit.left_out or audit.obligations:  # an obligation has its own gap
         return []
     total = max(audit.keys, audit.left_out)  # a run that ends early has read only the keys of its last round
     message = f"there was no time to read {audit.left_out} of {total} keys through every node"

@@ -255,7 +255,9 @@ def _find_deciding_check(
     preferred = []
     if is_untested(NEMESIS_CHECK, observations.list_gaps()):
         preferred.append("nemesis")
-    if observations.failure is not None:
+    # If a replica is still catching up, the check of the history can only say that it lacks final reads.
+    is_catching_up = add_findings(observations.after_healing).lag and is_untested(RECOVERY, observations.list_gaps())
+    if observations.failure is not None or is_catching_up:
         preferred.append("recovery")
     has_success = any(event.type == "ok" and event.process != NEMESIS for event in events)
     has_timed_out = not has_success and is_timeout_error(find_last_error(events))

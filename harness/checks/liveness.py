@@ -152,7 +152,7 @@ def format_exception_suffix(line: str | None) -> str:
     return f" {match[0]}" if match else ""
 
 
-def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
+def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str, evidence: str = "") -> LivenessViolation:
     """Return the violation for a healthy cluster that did not serve these keys in time."""
     names = ", ".join(map(str, keys[:_MAX_PRINTED_KEYS]))
     more = f" (and {len(keys) - _MAX_PRINTED_KEYS} more)" if len(keys) > _MAX_PRINTED_KEYS else ""
@@ -160,7 +160,7 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> 
     return _build_liveness_violation(
         rule,
         f"the cluster did not recover. {limit_s:g} s after the last {last_event} "
-        f"{_format_key_count(keys)} not served: {names}{more}.",
+        f"{_format_key_count(keys)} not served: {names}{more}{evidence}.",
         keys,
         limit_s,
         legacy_rule=f"{rule} {without_details(names)}".strip(),
@@ -181,18 +181,29 @@ def audit_violation(failure: FailedAudit, limit_s: float, last_event: str, time_
     return msgspec.structs.replace(violation, time_ns=time_ns)
 
 
-def lasting_fault_violation(keys: Sequence[Key], limit_s: float, lasting: Sequence[str]) -> LivenessViolation:
+def lasting_fault_violation(
+    keys: Sequence[Key], limit_s: float, lasting: Sequence[str], evidence: str = ""
+) -> LivenessViolation:
     """Return the violation for keys that were not served while only lasting faults were active."""
     names = " and ".join(lasting)
     return _build_liveness_violation(
         f"liveness keys were not served within s while only {names} was in force",
         f"the cluster did not serve every key. While only {names} was active, {_format_key_count(keys)} not served for "
-        f"{limit_s:g} s.",
+        f"{limit_s:g} s{evidence}.",
         keys,
         limit_s,
         lasting=lasting,
         hint=_RECOVERY_HINT,
     )
+
+
+def add_advice(violation: LivenessViolation, advice: str) -> LivenessViolation:
+    """Return the violation with one more sentence in its hint, if there is advice."""
+    if not advice:
+        return violation
+    sentence = f"{advice[0].upper()}{advice[1:]}."
+    hint = f"{violation.hint or ''} {sentence}".strip()
+    return msgspec.structs.replace(violation, sentence=f"{violation.sentence} {sentence}", hint=hint)
 
 
 def stall_violation(stall: Stall, limit_s: float) -> LivenessViolation:

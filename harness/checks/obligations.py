@@ -6,13 +6,14 @@ The stages of `run.recovery` return obligations. `checks.findings` derives the f
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
+from splitbrain.checkers.history.display import format_key
 from splitbrain.harness.environments.base import Node
 
 MET: Final = "met"
@@ -57,8 +58,9 @@ class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     - `kind` is the kind of operation, if the `topic` is about one.
     - `nodes` have met the obligation, or else were asked to. `keys` counts the keys on which it was met.
     - `if_failed` is what a failure does to the run. An obligation that was not tried causes a warning.
-    - `problem` says why the obligation was not met, and `advice` what the user can do about that.
+    - `problem` says why the obligation was not met, unless another failure is the reason. `advice` says what to do.
     - `rule` goes into the signature of a failure, and must never change.
+    - `unserved` has the keys on which `EVERY_KEY` has failed.
     """
 
     topic: str
@@ -71,6 +73,7 @@ class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     advice: str = ""
     rule: str = ""
     evidence: Evidence | None = None
+    unserved: Sequence[Key] = ()
 
 
 def combine_met(obligations: Iterable[Obligation]) -> list[Obligation]:
@@ -89,3 +92,13 @@ def combine_met(obligations: Iterable[Obligation]) -> list[Obligation]:
             nodes = tuple(sorted({*earlier.nodes, *obligation.nodes}))
             combined[positions[sample]] = replace(earlier, nodes=nodes, keys=earlier.keys + obligation.keys)
     return combined
+
+
+def describe_evidence(evidence: Evidence | None) -> str:
+    """Return the clauses that follow the description of a failure, each with its semicolon."""
+    if evidence is None:
+        return ""
+    subject = "" if evidence.key is None else f" of key {format_key(evidence.key)}"
+    update = f"; last update{subject}: {evidence.last_update}" if evidence.last_update else ""
+    error = f"; typical error at {evidence.node}: {evidence.error}" if evidence.error else ""
+    return update + error

@@ -11,9 +11,18 @@ from collections.abc import Collection, Sequence
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.audit import describe_audit
-from splitbrain.harness.checks.coverage import describe_last_error, find_last_error, is_timeout_error
-from splitbrain.harness.checks.findings import FailedAudit, Recovery, Unhealthy, add_findings
+from splitbrain.harness.checks.coverage import advise_on_timeout, describe_last_error, find_last_error, is_timeout_error
+from splitbrain.harness.checks.findings import (
+    MISSING_DATA_RULE,
+    FailedAudit,
+    Recovery,
+    Unhealthy,
+    add_findings,
+    merge_audits,
+)
 from splitbrain.harness.checks.liveness import (
+    DEAF_NODE_RULE,
+    add_advice,
     audit_violation,
     find_first_stall,
     find_never_answered,
@@ -21,17 +30,18 @@ from splitbrain.harness.checks.liveness import (
     lasting_fault_violation,
     recovery_failures,
     stall_violation,
+    unhealthy_violation,
     unserved_violation,
 )
+from splitbrain.harness.checks.obligations import Evidence, describe_evidence
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, CheckFailure, LivenessViolation, failed_check
 from splitbrain.harness.cluster.ledger import RECOVERY, RUN_ENDS, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
+from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.workloads import WORKLOADS
-
-MISSING_DATA_RULE = "acknowledged data stays missing"
 
 
 def check_recovery(test: Test, observations: RunObservations, events: Sequence[Event]) -> Check:
@@ -66,7 +76,7 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
         own = [excuse for excuse in observations.excuses if excuse.node == node and excuse.is_certain]
         if latest := use_excuse(reversed(own), RECOVERY):
             reason += f", without {node} ({latest.reason})"
-    if (audit := observations.after_healing[-1].audit) is not None:
+    if (audit := merge_audits(observations.after_healing)) is not None:
         reason += f": {describe_audit(audit)}"
     return Check(Verdict.VALID, reason)
 
@@ -112,9 +122,10 @@ def describe_failure(test: Test, recovery: Recovery, events: Sequence[Event]) ->
     findings = recovery.findings
     keys = findings.unserved_keys
     limit_s = test.recovery_limit_s
+    key_evidence = describe_evidence(findings.unserved.evidence)
     if recovery.has_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
-        return _build_liveness_check(lasting_fault_violation(keys, limit_s, lasting)) if keys else None
+        return _build_liveness_check(lasting_fault_violation(keys, limit_s, lasting, key_evidence)) if keys else None
 
     last_event = "fault was healed" if test.nemesis else "operation"
     failure = findings.main_failure
@@ -122,14 +133,27 @@ def describe_failure(test: Test, recovery: Recovery, events: Sequence[Event]) ->
         return _build_liveness_check(*recovery_failures(failure.problem, keys, limit_s, last_event))
     if failure is None and keys:
         detail = _describe_absent(sorted(findings.damaged)) or _describe_final_timeouts(test, events)
-        return _build_liveness_check(unserved_violation(keys, limit_s, last_event), detail=detail)
+        return _build_liveness_check(unserved_violation(keys, limit_s, last_event, key_evidence), detail=detail)
 
     of_audit = [] if failure is None else [failure]
     lag = findings.lag
     if lag is not None and lag.is_certain and not lag.shows_in_history:
-        of_audit.append(FailedAudit(lag.message, MISSING_DATA_RULE))
-    violations = [audit_violation(each, limit_s, last_event, findings.end_ns) for each in of_audit]
+        of_audit.append(FailedAudit(lag.message, MISSING_DATA_RULE, evidence=lag.evidence))
+    violations = [_describe_failed_audit(test, each, last_event, findings.end_ns) for each in of_audit]
     return _build_liveness_check(*violations) if violations else None
+
+
+def _describe_failed_audit(test: Test, failure: FailedAudit, last_event: str, time_ns: int) -> LivenessViolation:
+    problem = failure.problem + describe_evidence(failure.evidence) + _advise_on_timeout(test, failure.evidence)
+    if failure.rule == DEAF_NODE_RULE:  # baselines know this failure as that of an unhealthy cluster
+        violation = unhealthy_violation(Problem(problem, DEAF_NODE_RULE), (), test.recovery_limit_s, last_event)
+    else:
+        violation = audit_violation(FailedAudit(problem, failure.rule), test.recovery_limit_s, last_event, time_ns)
+    return add_advice(violation, failure.advice)
+
+
+def _advise_on_timeout(test: Test, evidence: Evidence | None) -> str:
+    return "" if evidence is None else advise_on_timeout(evidence.error, test.operation_timeout_s)
 
 
 def _describe_never_served(test: Test, problem: str, events: Sequence[Event]) -> str:

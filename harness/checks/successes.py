@@ -1,28 +1,20 @@
 """The table of which kind of operation has succeeded at which node. A cluster has recovered when it does so again.
 
-A kind is expected at every node only if all nodes have served it under one leader. Many systems do not tell who leads,
-so the history has to show that: while no fault was active, all nodes served the kind during overlapping periods. A
-leader that moves from node to node gives periods that follow each other instead.
+Its `proofs` say what an audit may require of a single node. The audits of early revisions use `shared_kinds` instead:
+the kinds that all nodes have served during overlapping periods, while no fault was active.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
 
 from msgspec import Struct
 
 from splitbrain.checkers.history import NEMESIS, Event, Key, Process
+from splitbrain.harness.checks.proofs import Cell, Proofs
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.workloads.auditable import Auditable
-
-
-class Cell(NamedTuple):
-    """A kind of operation at a node."""
-
-    kind: str
-    node: Node
 
 
 class _Period(Struct):
@@ -44,6 +36,7 @@ class SuccessTable:
         """The kinds that have succeeded at every node with clients, under one leader."""
         self.is_replicated = False
         """Whether every node has shown that it reads any key, and not only the keys of its shard."""
+        self.proofs = Proofs(test.client_nodes, workload)
         self.length = 0
         """How many events of the history the table has seen."""
         self._test = test
@@ -59,6 +52,7 @@ class SuccessTable:
         self.kinds = set(undisturbed.kinds)
         self.shared_kinds = set(undisturbed.shared_kinds)
         self.is_replicated = undisturbed.is_replicated
+        self.proofs.adopt(undisturbed.proofs)
 
     def extend(self, events: Iterable[Event]) -> None:
         """Take note of the events that follow those seen so far."""
@@ -66,6 +60,7 @@ class SuccessTable:
             self.length += 1
             if event.process == NEMESIS:
                 self._periods = None
+                self.proofs.note_fault()
             elif event.type == "invoke":
                 self._invoked[event.process] = event.index
             else:
@@ -78,6 +73,7 @@ class SuccessTable:
     def note_calm(self) -> None:
         """Note that the cluster is healthy and undisturbed, from now until the next fault."""
         self._periods = {}
+        self.proofs.note_calm()
 
     def list_nodes(self, kind: str, since_index: int = 0) -> list[Node]:
         """Return the nodes at which the kind has succeeded since that event. That of the latest success is first."""
@@ -91,6 +87,7 @@ class SuccessTable:
         if is_success:
             self.kinds.add(cell.kind)
             self._latest[cell] = max(invoked, self._latest.get(cell, 0))
+        self.proofs.note_completion(cell, event)
 
         periods = self._periods
         if periods is None or self._is_known(cell.kind):

@@ -21,8 +21,9 @@ from splitbrain.harness.run import monitors
 from splitbrain.harness.run.faults import select_session_faults
 from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.operations.driver import Driver, Handler, Preparable, Worker
-from splitbrain.harness.run.recovery.probes import probe_before_faults
+from splitbrain.harness.run.recovery.early_probes import probe_before_faults
 from splitbrain.harness.run.recovery.subject import Subject
+from splitbrain.harness.run.recovery.survey import survey_nodes
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.faults import list_custom_faults
@@ -100,7 +101,8 @@ def create_subject(session: Session, driver: Driver, workers: Sequence[Worker]) 
 async def probe_undisturbed_cluster(session: Session, actors: Actors) -> None:
     """Find out what the cluster can do before any fault, if audits will compare that with what it can do afterwards."""
     if session.audited_workload is not None and session.test.behaviour.audit == "each round" and actors.faults:
-        await probe_before_faults(create_subject(session, actors.driver, actors.workers))
+        probe = survey_nodes if session.test.behaviour.has_obligations else probe_before_faults
+        await probe(create_subject(session, actors.driver, actors.workers))
         session.keys.skip_used()
 
 

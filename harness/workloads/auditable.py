@@ -8,7 +8,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import Event, Key
+from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.checkers.history.display import format_values
 from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.harness.generator import Template
@@ -31,8 +31,11 @@ class Probe(Protocol):
     """An attempt to make one `kind` of operation succeed on a client's `thread`. No other client updates its `key`."""
 
     kind: str
-    key: int
     thread: int
+
+    @property
+    def key(self) -> Key:
+        """The key, which a workload without independent keys ignores."""
 
     async def perform(self, operation: Template) -> Event:
         """See `Perform`. An operation of another kind only prepares the key, and may go to another node."""
@@ -42,6 +45,12 @@ class Probe(Protocol):
 
     async def wait(self) -> bool:
         """Pause before asking again for something that is on its way. Return False if it is time to give up."""
+
+
+class KeyProbe(Probe, Protocol):
+    """A probe whose key may have been used before, by any of the `thread_count` threads."""
+
+    thread_count: int
 
 
 class Turn(NamedTuple):
@@ -61,6 +70,14 @@ class ReadsByUpdating(Protocol):
 
     async def read_by_updating(self, key: int, turns: Sequence[Turn]) -> None:
         """Make each node give a reply that depends on its copy of the key. Raises `NoSuccess`."""
+
+
+class LargeUpdate(NamedTuple):
+    """A `value` of `size` bytes that a `key` has accepted."""
+
+    size: int
+    key: Key
+    value: int
 
 
 class Missing(NamedTuple):
@@ -83,6 +100,8 @@ class Auditable(Workload):
     """Whether `check` finds a violation if the last read of a key lags. Otherwise the audit has to report that."""
     has_independent_keys: ClassVar[bool] = True
     """Whether there can be any number of keys, so that `--preload` is possible."""
+    key_delete_kind: ClassVar[str | None] = None
+    """The kind of operation that deletes a whole key, and so makes room under a quota."""
     preloaded_keys: Collection[Key] = ()
     """Set by the harness: the keys on which it has invoked `build_preload`."""
 
@@ -108,9 +127,27 @@ class Auditable(Workload):
         return completion.type == "ok"
 
     async def run_probe(self, probe: Probe) -> None:
-        """Perform an operation of the probe's kind, such that it must succeed. Raises `NoSuccess`."""
+        """Perform an operation of the probe's kind on a fresh key, such that it must succeed. Raises `NoSuccess`."""
         value = None if probe.kind == self.read_kind else probe.new_value()
         await probe.perform(Template(probe.kind, probe.key, value))
+
+    async def probe_key(self, probe: KeyProbe, state: object) -> None:
+        """Do what `run_probe` does, on a key that may hold data. Before an update, `state` is what a read has shown."""
+        await self.run_probe(probe)
+
+    def is_small(self, value: int) -> bool:
+        """Return whether the system stores the value in a few bytes, so that no limit on sizes can refuse it."""
+        return True
+
+    def list_largest_updates(self, events: Sequence[Event]) -> Sequence[LargeUpdate]:
+        """If values have many sizes, return the largest acknowledged update for each power of two."""
+        return ()
+
+    def list_stored_keys(self, events: Sequence[Event]) -> list[Key]:
+        """Return the keys that hold data after these events, in the order of their first updates."""
+        updates = (event for event in events if event.type == "ok" and event.process != NEMESIS)
+        acknowledged = (event for event in updates if self.is_update(event) and self.shows_success(event))
+        return list(dict.fromkeys(key for event in acknowledged for key in self.find_keys(event)))
 
     def build_preload(self, key: int, value: int, thread: int) -> Template:
         """Return an update with which a client's `thread` stores data under a fresh key. No other key has `value`."""

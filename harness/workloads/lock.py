@@ -21,7 +21,7 @@ from splitbrain.harness.generator import Generator, Stagger, clients, operations
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.workloads.auditable import Auditable, NoSuccess, Probe, Turn
+from splitbrain.harness.workloads.auditable import Auditable, KeyProbe, NoSuccess, Perform, Probe, Turn
 from splitbrain.harness.workloads.objects import ObjectWorkload
 from splitbrain.harness.workloads.pace import Pace
 from splitbrain.harness.workloads.retirement import KeyUse, retire_keys
@@ -53,18 +53,25 @@ class Lock(ObjectWorkload, Auditable):
         for f in ("acquire", "release"):
             await probe.perform(Template(f, probe.key, _owner(probe.thread)))
 
+    async def probe_key(self, probe: KeyProbe, state: object) -> None:
+        """Acquire and release the lock as the first owner, who holds it after the final operations."""
+        acquire = Template("acquire", probe.key, _owner(0))
+        await _perform_unless_refused(probe.perform, Template("release", probe.key, _owner(0)))
+        if not await _perform_unless_refused(probe.perform, acquire):
+            for thread in range(1, probe.thread_count):
+                await _perform_unless_refused(probe.perform, Template("release", probe.key, _owner(thread)))
+            await probe.perform(acquire)
+        await probe.perform(Template("release", probe.key, _owner(0)))
+
     def build_warm_up(self, unused_key: int) -> Template:
         return Template("release", unused_key, _owner(0))
 
     async def read_by_updating(self, key: int, turns: Sequence[Turn]) -> None:
         """Try to acquire the lock at each node. One that has forgotten its holder or its token gives that away."""
         for turn in turns:
-            try:
-                for f in ("acquire", "release"):
-                    await turn.perform(Template(f, key, _owner(turn.thread)))
-            except NoSuccess as failure:
-                if not is_answer(failure.completion):
-                    raise
+            owner = _owner(turn.thread)
+            if await _perform_unless_refused(turn.perform, Template("acquire", key, owner)):
+                await _perform_unless_refused(turn.perform, Template("release", key, owner))
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
         """Return operations in which every owner releases each lock, and then the first owner acquires it."""
@@ -105,6 +112,17 @@ class Lock(ObjectWorkload, Auditable):
     def check(self, history: History, budget: Budget) -> Result:
         has_tokens = any(type(op.result) is int and not op.echoed for op in history if op.f == "acquire")
         return check(history, models.fenced_lock() if has_tokens else models.lock(), budget=budget)
+
+
+async def _perform_unless_refused(perform: Perform, operation: Template) -> bool:
+    """Return whether the operation has succeeded. Raises `NoSuccess` if it has had no regular answer."""
+    try:
+        await perform(operation)
+    except NoSuccess as failure:
+        if not is_answer(failure.completion):
+            raise
+        return False
+    return True
 
 
 def _release_and_acquire(keys: Sequence[Key], pace: Pace) -> Generator:

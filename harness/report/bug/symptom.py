@@ -14,9 +14,9 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History, Key, Operation
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.checkers.result import Result, Verdict
+from splitbrain.harness.checks.findings import MISSING_DATA_RULE
 from splitbrain.harness.checks.node_exits import ExitRow
 from splitbrain.harness.checks.outcome import LivenessViolation
-from splitbrain.harness.checks.recovery import MISSING_DATA_RULE
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, RECOVERY
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.report.bug.expectation import (

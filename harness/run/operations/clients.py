@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
@@ -17,6 +18,7 @@ from splitbrain.harness.run.operations.driver import Driver, Worker
 from splitbrain.harness.workloads.auditable import NoSuccess
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 _BUSY_POLL_S = 0.002
 _MIN_PAUSE_S = 0.01
@@ -69,10 +71,10 @@ class NodeClients:
         if number % _RECONNECT_PERIOD == 1:
             self.reconnect(self.find_thread(node))
 
-    async def on_all(self, items: Sequence[T], action: Callable[[T], Awaitable[object]]) -> None:
+    async def on_all(self, items: Sequence[T], action: Callable[[T], Awaitable[R]]) -> dict[T, R]:
         """Run the action for all items concurrently. If the caller is cancelled, no further operation begins."""
         try:
-            await self._runtime.on_all(items, action)
+            return await self._runtime.on_all(items, action)
         except BaseException:
             self._is_cancelled = True
             raise
@@ -80,6 +82,7 @@ class NodeClients:
     def now_s(self) -> float:
         return self._runtime.now_ns() / 1e9
 
-    async def back_off(self, began_s: float) -> None:
-        """Pause before the next of the attempts that began at that time."""
-        await self._runtime.sleep(max(_MIN_PAUSE_S, _PAUSE_SHARE * (self.now_s() - began_s)))
+    async def back_off(self, began_s: float, limit_s: float = math.inf) -> None:
+        """Pause before the next of the attempts that began at that time, but for no longer than the limit."""
+        pause_s = max(_MIN_PAUSE_S, _PAUSE_SHARE * (self.now_s() - began_s))
+        await self._runtime.sleep(min(pause_s, limit_s))

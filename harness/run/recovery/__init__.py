@@ -9,13 +9,23 @@ To add a stage, write such a function in a module of this package, and call it i
     attempts     repeats the stages if a node exits meanwhile; `exits` notices that
     clients      tells when the clients, and not the cluster, may be to blame
     health       stages: the nodes' `status`, and the adapter's own probe; also whether a crashed cluster forms
-    keys         stages: the workload's final operations, until some node has served each key
-    updates      stages: reads of keys that no operation shows without changing them, such as queues
-    probes       stage of the audit: each kind of operation must succeed again
-    replicas     stage of the audit: every key is read through every node
-    convergence  stage of the audit: the final reads of an eventually consistent system
-    unaudited    the stages that stand in for an audit, for custom workloads and early revisions
+    keys         the workload's final operations
     lasting      the shorter examination of a cluster whose lasting faults are still active
+
+The `audit` is the stage that follows once the cluster is healthy. It is a list of obligations:
+
+    survey       finds out before the faults what each node serves
+    kinds        obligations: each kind of operation and each size of value succeeds again
+    samples      obligations: new keys, and a sample of the old keys, accept updates
+    reads        obligations: some node serves every key, and replicas read all of theirs
+    catch_up     obligations: replicas whose reads may lag show every acknowledged update
+    retries      tries obligations until the deadline; `evidence` describes a failure
+    probes       performs one kind of operation on one key at one node
+    replicas     reads every key through every node
+    updates      reads keys that no operation shows without changing them, such as queues
+    convergence  the final reads of an eventually consistent system
+
+`early_probes` and `early_reads` are the audit of early revisions. The stages of `unaudited` stand in for an audit.
 """
 
 from __future__ import annotations
@@ -23,10 +33,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from splitbrain.harness.checks.audit import list_read_keys, summarize_audit
+from splitbrain.harness.checks.audit import list_read_keys, summarize_audit, summarize_obligations
 from splitbrain.harness.checks.findings import Findings, Recovery, add_findings, report_problem
-from splitbrain.harness.run.recovery import convergence, health, keys, probes, unaudited, updates
+from splitbrain.harness.run.recovery import convergence, early_probes, early_reads, health, keys, unaudited, updates
 from splitbrain.harness.run.recovery.attempts import Attempt, repeat_after_exits
+from splitbrain.harness.run.recovery.audit import audit
 from splitbrain.harness.run.recovery.clock import RecoveryClock
 from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.recovery.subject import Healing, Subject
@@ -48,7 +59,7 @@ async def examine(subject: Subject, healing: Healing, earlier: Sequence[Recovery
     if not has_audit:
         findings += unaudited.report_missing_audit(subject)
     if not has_audit and not findings.failures:
-        findings += await health.run_adapter_probe(subject, clock)
+        findings += await health.run_adapter_probe(subject, clock.limit_s)
     if findings.failures or findings.lag:
         await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
         cluster.ledger.doubt_recovery(cluster.damaged.find_obstacle(), clock.began_ns)
@@ -59,6 +70,8 @@ async def _run_stages(subject: Subject, has_audit: bool, attempt: Attempt) -> Fi
     """Run the stages once. A stage that would only repeat an earlier failure is left out."""
     findings = await health.wait_until_healthy(subject, attempt)
     await attempt.begin_reads(is_healthy=not findings.failures)
+    if has_audit and subject.test.behaviour.has_obligations and not findings.failures:
+        return findings + await audit(subject, attempt)
 
     answering = await updates.warm_up(subject)
     if not findings.failures:
@@ -75,11 +88,11 @@ async def _run_stages(subject: Subject, has_audit: bool, attempt: Attempt) -> Fi
         return findings
 
     # The adapter's probe comes before ours, since baselines know its signatures.
-    findings += await health.run_adapter_probe(subject, attempt.clock)
+    findings += await health.run_adapter_probe(subject, attempt.clock.limit_s)
     if not findings.failures:
-        findings += await probes.probe_after_faults(subject, attempt)
+        findings += await early_probes.probe_after_faults(subject, attempt)
     replicas = ReplicaReads(subject, attempt)
-    findings += await replicas.read_through_every_node(has_failed=bool(findings.failures))
+    findings += await early_reads.read_until_settled(subject, attempt, replicas, has_failed=bool(findings.failures))
     findings += await convergence.read_converged(subject, attempt, replicas, findings)
     return findings + replicas.compare()
 
@@ -92,9 +105,13 @@ def _summarize(subject: Subject, findings: Findings, first_index: int) -> Recove
     if preloaded is not None and subject.audited_workload is not None:
         read = {key for event in events for key in list_read_keys(subject.audited_workload, event)}
         read_preloaded = len(read & preloaded.acknowledged)
+    if findings.obligations:
+        summary = summarize_obligations(subject.test, findings.obligations)
+    else:
+        summary = summarize_audit(subject.test, subject.workload, events)
     return Recovery(
         findings=findings,
         round_number=subject.keys.round_number,
-        audit=summarize_audit(subject.test, subject.workload, events),
+        audit=summary,
         read_preloaded=read_preloaded,
     )

@@ -72,6 +72,9 @@ class Attempt:
         """Return whether a node has exited. A stage should then give up, since all stages will run again."""
         return bool(await self.exits.poll(self.exit_count))
 
+    async def pause(self, seconds: float) -> None:
+        await self._subject.cluster.environment.sleep(seconds)
+
     def keep(self, findings: Findings) -> None:
         """Let the findings of a stage that cannot be repeated count, even if the attempt is interrupted."""
         self.kept += findings

@@ -1,7 +1,8 @@
 """The time limits of an examination. No other module of this package reads the recovery timeout.
 
-The wait for a healthy cluster and the final operations share one deadline. Each later stage starts a timer of its own,
-with the whole timeout. The history of a seed depends on these rules, so changing them needs a new revision.
+There is one deadline, which is the recovery timeout after the heal. Timers only bound the harness's own work, and the
+wait for updates that the harness itself has made. In the audits of early revisions, each stage has a timer instead of
+the deadline. The history of a seed depends on these rules, so changing them needs a new revision.
 """
 
 from __future__ import annotations
@@ -15,6 +16,11 @@ from splitbrain.harness.run.recovery.subject import Subject
 
 ONE_ATTEMPT = 0
 """A deadline that has passed already, so that operations are tried once and not retried."""
+
+LAST_TRIES_S = 1.0
+"""For how long an obligation is tried alone after its deadline."""
+
+_ALLOWANCE_SHARE = 1 / 4
 
 _SHORT_LIMIT_S = 10.0
 """The limit if the outcome cannot count against the cluster, for example because a fault was not undone."""
@@ -65,6 +71,36 @@ class RecoveryClock:
     @property
     def is_overdue(self) -> bool:
         return self._runtime.now_ns() >= self._end_ns
+
+    @property
+    def deadline_ns(self) -> int:
+        return self._end_ns
+
+    @property
+    def deadline_s(self) -> float:
+        return self._end_ns / 1e9
+
+    @property
+    def allowance_s(self) -> float:
+        """How long something may fail that the harness has first tried after the deadline."""
+        return self.limit_s * _ALLOWANCE_SHARE
+
+    def find_deadline_s(self, first_try_s: float) -> float:
+        """Return the deadline for something that was first tried at that time.
+
+        If the harness is late, a cluster that recovered in time may just be electing a leader, and must not fail.
+        """
+        return self.deadline_s if first_try_s < self.deadline_s else first_try_s + self.allowance_s
+
+    def find_remaining_s(self) -> float:
+        """Return how long something may take that is first tried now."""
+        now_s = self._runtime.now_ns() / 1e9
+        return self.find_deadline_s(now_s) - now_s + LAST_TRIES_S
+
+    def find_catch_up_deadline_s(self, first_read_s: float) -> float:
+        """Return the deadline for replicas to catch up, which may have been promised more time to converge."""
+        promised_s = self.began_ns / 1e9 + self.convergence_s if self._subject.is_eventual else 0
+        return max(self.find_deadline_s(first_read_s), promised_s)
 
     def restart(self) -> None:
         """Give the cluster the whole limit again."""

@@ -33,7 +33,9 @@ async def read_converged(subject: Subject, attempt: Attempt, replicas: ReplicaRe
     if not subject.is_eventual:
         return Findings()
     if subject.shortens_convergence:
-        return await _read_if_needed(subject, attempt, replicas, so_far)
+        if not so_far.failures and so_far.lag is None:
+            await _wait_for_agreement(subject, attempt, replicas)
+        return await read_if_needed(subject, attempt, replicas, so_far)
 
     clock = attempt.clock
     operations = FinalOperations.of_attempt(subject, attempt)
@@ -43,13 +45,20 @@ async def read_converged(subject: Subject, attempt: Attempt, replicas: ReplicaRe
     return Findings()
 
 
-async def _read_if_needed(subject: Subject, attempt: Attempt, replicas: ReplicaReads, so_far: Findings) -> Findings:
+def may_overwrite(subject: Subject, replicas: ReplicaReads) -> bool:
+    """Return whether an update can hide nothing that only the final reads of an eventually consistent system show."""
+    return not subject.is_eventual or would_pass(subject, replicas, set(replicas.keys))
+
+
+async def read_if_needed(subject: Subject, attempt: Attempt, replicas: ReplicaReads, so_far: Findings) -> Findings:
     """Wait in full and run the final reads, but before the last examination only if they might fail."""
+    if not subject.is_eventual:
+        return Findings()
     operations = FinalOperations.of_attempt(subject, attempt)
-    if not so_far.failures and so_far.lag is None:
-        await _wait_for_agreement(subject, attempt, replicas)
-        if not subject.keys.has_all_keys and _would_pass(subject, replicas, set(operations.list_keys())):
-            return Findings()
+    is_last = subject.keys.has_all_keys and not subject.spares_old_keys
+    may_defer = not so_far.failures and so_far.lag is None and not is_last
+    if may_defer and would_pass(subject, replicas, set(operations.list_keys())):
+        return Findings()
     if not so_far.failures and await attempt.is_interrupted():
         return Findings()  # the audit begins again, and replicas need not converge while a node is down
 
@@ -67,8 +76,8 @@ async def _wait_for_agreement(subject: Subject, attempt: Attempt, replicas: Repl
     """Read the keys on which replicas differ until they no longer do, or only as the workload allows."""
     clients = subject.clients
     timer = attempt.clock.start_replica_timer()
-    while disputed := replicas.list_disputed_keys():
-        if _would_pass(subject, replicas, set(disputed)):
+    while disputed := replicas.list_disputed_keys(replicas.keys):
+        if would_pass(subject, replicas, set(disputed)):
             return
         if clients.now_s() >= timer.deadline_s or await attempt.is_interrupted():
             return
@@ -76,7 +85,7 @@ async def _wait_for_agreement(subject: Subject, attempt: Attempt, replicas: Repl
         await replicas.read_again(disputed, timer.deadline_s)
 
 
-def _would_pass(subject: Subject, replicas: ReplicaReads, keys: Set[Key]) -> bool:
+def would_pass(subject: Subject, replicas: ReplicaReads, keys: Set[Key]) -> bool:
     """Return whether these keys would be valid if each node repeated its last answers in final reads."""
     answers = [(key, value) for _, key, value in replicas.list_answers() if key in keys]
     return predict_verdict(subject, keys, answers) is Verdict.VALID

@@ -6,7 +6,7 @@ from splitbrain.harness.checks.findings import Findings, Recovery, report_doubt,
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.run.recovery.attempts import Attempt
-from splitbrain.harness.run.recovery.clock import RecoveryClock, choose_forming_limit_s
+from splitbrain.harness.run.recovery.clock import choose_forming_limit_s
 from splitbrain.harness.run.recovery.exits import report_exits
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.systems.base import Problem
@@ -37,13 +37,13 @@ async def _find_status_doubt(cluster: Cluster) -> str | None:
     return f"no client process became ready to ask {unasked[0]} for its `status`; see {unasked[0]}/client.log"
 
 
-async def run_adapter_probe(subject: Subject, clock: RecoveryClock) -> Findings:
+async def run_adapter_probe(subject: Subject, limit_s: float) -> Findings:
     """Call the adapter's `probe_after_recovery`, unless a damaged node is absent."""
     cluster = subject.cluster
     if cluster.damaged.absent:
         return Findings()
     connections = cluster.environment.admin_connections
-    problem = await connections.call_adapter(cluster.system.probe_after_recovery, connections, clock.limit_s)
+    problem = await connections.call_adapter(cluster.system.probe_after_recovery, connections, limit_s)
     return report_problem(problem)
 
 

@@ -32,6 +32,7 @@ from splitbrain.harness.generator.context import PENDING, Context
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.clock import ONE_ATTEMPT
+from splitbrain.harness.run.recovery.evidence import gather_for_key, list_refusals
 from splitbrain.harness.run.recovery.exits import ExitWatch
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.workloads.base import CatchesUp
@@ -49,8 +50,16 @@ _MIN_FRUITLESS_ATTEMPTS = 6
 
 async def request_all_keys(subject: Subject, attempt: Attempt) -> Findings:
     """Run the final operations until some node has served each key. They are retried, since the leader may change."""
+    first_index = len(subject.recorder)
     unserved = await FinalOperations.of_attempt(subject, attempt).request_all_keys(attempt.clock.keys_deadline_ns)
-    return report_unserved(unserved) + Findings(end_ns=subject.now_ns())
+    return report_unserved_keys(subject, unserved, first_index) + Findings(end_ns=subject.now_ns())
+
+
+def report_unserved_keys(subject: Subject, keys: Sequence[Key], first_index: int) -> Findings:
+    """Report these keys, if any, with the evidence that the history has from that event on."""
+    if not keys:
+        return Findings()
+    return report_unserved(keys, gather_for_key(subject, keys[0], list_refusals(subject, keys[0], first_index)))
 
 
 async def let_reads_catch_up(subject: Subject, attempt: Attempt) -> None:
@@ -109,7 +118,7 @@ class FinalOperations:
         """Return whether to continue after the deadline. The cluster is not to blame if many keys take long."""
         if not self._is_patient or deadline_ns == ONE_ATTEMPT:
             return False
-        return fruitless < _MIN_FRUITLESS_ATTEMPTS and bool(self._list_answering_nodes())
+        return fruitless < _MIN_FRUITLESS_ATTEMPTS and bool(self.list_answering_nodes())
 
     def _choose_threads(self) -> Iterator[Collection[int] | None]:
         """Yield the threads for each attempt, or None for all."""
@@ -122,18 +131,20 @@ class FinalOperations:
     def _choose_threads_by_answers(self) -> Iterator[Collection[int] | None]:
         """Yield the threads for each attempt, so that neither followers nor contention can make all of them fail."""
         for turn, usual in enumerate(self._choose_threads()):
-            if answering := self._list_answering_nodes():
+            if answering := self.list_answering_nodes():
                 yield self._test.list_threads(answering)
                 *_, single_thread = self._test.list_threads([answering[turn % len(answering)]])
                 yield [single_thread]
             yield usual
 
-    def _list_answering_nodes(self) -> list[Node]:
+    def list_answering_nodes(self) -> list[Node]:
         return [node for node, served_ns in self._cluster.served_ns.items() if served_ns >= self._began_ns]
 
-    async def request(self, keys: Sequence[Key], threads: Collection[int] | None) -> None:
-        """Run the final operations on these keys once, on these threads or on all."""
+    async def request(self, keys: Sequence[Key], threads: Collection[int] | None, end_ns: int | None = None) -> None:
+        """Run the final operations on these keys once, on these threads or on all. None begins after `end_ns`."""
         generator = self._workload.final_generator(keys, self._build_pace())
+        if end_ns is not None:
+            generator = Until(lambda: self._now_ns() >= end_ns, generator)
         if self._is_patient:
             generator = Until(partial(self._has_fallen_silent, self._now_ns()), generator)
         await self._driver.drive(generator if threads is None else _restrict(generator, threads))

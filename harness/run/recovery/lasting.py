@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.checks.findings import Findings, Recovery, report_unserved
+from splitbrain.harness.checks.findings import Findings, Recovery
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.run.recovery.clients import describe_client_failure
 from splitbrain.harness.run.recovery.clock import ONE_ATTEMPT, RecoveryClock
 from splitbrain.harness.run.recovery.exits import ExitWatch
-from splitbrain.harness.run.recovery.keys import FinalOperations
+from splitbrain.harness.run.recovery.keys import FinalOperations, report_unserved_keys
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.run.recovery.updates import warm_up
 
@@ -21,8 +21,9 @@ async def examine_under_lasting_faults(subject: Subject) -> Recovery:
     lost = await cluster.list_lost(cluster.list_required())
     await warm_up(subject)
     operations = FinalOperations(subject, exits, clock.began_ns)
+    first_index = len(subject.recorder)
     unserved = await operations.request_all_keys(ONE_ATTEMPT if lost else clock.keys_deadline_ns)
-    findings = report_unserved(unserved) + Findings(end_ns=subject.now_ns())
+    findings = report_unserved_keys(subject, unserved, first_index) + Findings(end_ns=subject.now_ns())
     if unserved:
         cluster.ledger.doubt_recovery(await _find_doubt(subject), clock.began_ns)
     return Recovery(findings=findings, round_number=subject.keys.round_number, has_lasting_faults=True)

@@ -1,341 +1,250 @@
-"""Probe each kind of operation: before the faults to learn where it works, and afterwards to see that it still does.
+"""Perform a chosen kind of operation on a chosen key and node. The operations are part of the history, like any other.
 
-A probe works on a fresh key that it prepares, so a correct system has no reason to refuse it.
+A probe prepares its key, so a correct node that serves the key has no reason to refuse. No key is overwritten unread:
+an old key is first read through every node, and a key that a probe has updated is read before the next probe does.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
-from itertools import count
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property, partial
+from itertools import count, islice, repeat
 
-from msgspec import Struct
-
-from splitbrain.checkers.history import Event
-from splitbrain.harness.checks.coverage import describe_last_error
-from splitbrain.harness.checks.findings import (
-    FailedAudit,
-    Findings,
-    report_doubt,
-    report_problem,
-    report_unconfirmed,
-    report_unserved,
-)
-from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
-from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
-from splitbrain.harness.run.operations.clients import NodeClients
-from splitbrain.harness.run.recovery.attempts import Attempt
-from splitbrain.harness.run.recovery.clock import ONE_ATTEMPT
-from splitbrain.harness.run.recovery.keys import FinalOperations
+from splitbrain.harness.run.recovery.evidence import Refusal
+from splitbrain.harness.run.recovery.retries import Try
 from splitbrain.harness.run.recovery.subject import Subject
-from splitbrain.harness.safety.escape import short
-from splitbrain.harness.systems.base import Problem
-from splitbrain.harness.workloads.auditable import NoSuccess
+from splitbrain.harness.workloads.auditable import FindMissing, NoSuccess
 from splitbrain.harness.workloads.base import HasStreamReads
-from splitbrain.harness.workloads.deletion import Deleting
-from splitbrain.harness.workloads.pace import find_first_value
 
-_LEARNING_LIMIT_S = 1.0
-_MAX_IDLE_PASSES = 5
-"""The probes before the faults end after this many passes without news. A node of a shard needs several keys."""
+_FIRST_VALUE = 1_000_000_000
+"""The values of the workloads are below this, so that a probe can give a new value to any key."""
+_VALUES_PER_EVENT = 16
+"""Each series of probes begins its values at a multiple of the history's length, and so after the last series'."""
 
-_MIN_TRIES = 4
-"""How often a probe is retried even if the time is over. That covers both ways to prepare it, and a new client."""
+_BUSY_POLL_S = 0.002
 
 
-async def probe_before_faults(subject: Subject) -> None:
-    """Let the table of successes learn which kinds of operation each node of the undisturbed cluster serves."""
-    with subject.recorder.probing():
-        await _Probes(subject, subject.test.client_nodes).learn_kinds()
+class _UnreadError(Exception):
+    """A key cannot be updated yet, because it has not been read."""
+
+    def __init__(self, refusal: Refusal) -> None:
+        self.refusal = refusal
 
 
-async def probe_after_faults(subject: Subject, attempt: Attempt) -> Findings:
-    """Report a kind of operation that no longer succeeds where it must. Gives up if a node exits."""
-    clock = attempt.clock
-    on_probed_keys = FinalOperations(subject, attempt.exits, subject.now_ns(), first_index=len(subject.recorder))
-    probes = _Probes(subject, attempt.present_nodes)
-    with subject.recorder.probing():
-        findings = await probes.confirm(attempt)
-        findings += _report_nodes_without_clients(subject, has_failed=bool(findings.failures))
+class _Probe:
+    """An attempt to make one kind of operation succeed at a node, as `workloads.auditable.KeyProbe` describes it."""
 
-        # Like all keys, the keys of probes need their final operations before the history can be valid.
-        if findings.failures:
-            await on_probed_keys.request_all_keys(ONE_ATTEMPT)
-            return findings
-        findings += Findings(damaged=frozenset(await probes.find_impaired()))
-        findings += report_unserved(await on_probed_keys.request_all_keys(clock.start_timer().deadline_ns))
-        if not findings.failures:
-            await on_probed_keys.catch_up(clock.timeout_s, attempt.exit_count)
-    return findings
-
-
-def _report_nodes_without_clients(subject: Subject, has_failed: bool) -> Findings:
-    """Report the nodes that no probe can reach. If a probe has failed, such a node may be the leader that it needs."""
-    unasked = [node for node in subject.test.nodes if node not in subject.test.client_nodes]
-    if not unasked:
-        return Findings()
-    findings = report_unconfirmed(f"no client belongs to {', '.join(unasked)}", "use --concurrency 1n or more")
-    may_need_leader = subject.successes.kinds != subject.successes.shared_kinds
-    return findings + report_doubt(str(findings.gaps[0]) if has_failed and may_need_leader else None)
-
-
-class _FreshKey(Struct, frozen=True):
-    """A key, with values that it has never had."""
-
-    number: int
-    values: Iterator[int]
-
-
-class _Probe(Struct):
-    """An attempt to make one kind of operation succeed, as `workloads.auditable.Probe` describes it."""
-
-    kind: str
-    key: int
-    thread: int
-    values: Iterator[int]
-    clients: NodeClients
-    choose_thread: Callable[[Template], int]
-    began_s: float
-    patience_s: float
+    def __init__(self, probes: Probes, kind: str, key: Key, node: Node, this: Try, values: Iterator[int]) -> None:
+        self._probes = probes
+        self._clients = probes.subject.clients
+        self._workload = probes.subject.audited
+        self._node = node
+        self._this = this
+        self._values = values
+        self._began_s = self._clients.now_s()
+        self.kind = kind
+        self.key = key
+        self.thread = self._clients.find_thread(node)
+        self.thread_count = probes.subject.test.concurrency
+        self.has_succeeded = False
 
     async def perform(self, operation: Template) -> Event:
-        return await self.clients.perform(self.choose_thread(operation), operation)
+        kind = self._workload.find_kind(operation)
+        completion = await self._probes.perform(self._choose_node(kind), operation)
+        self.has_succeeded |= kind == self.kind and self._workload.shows_success(completion)
+        return completion
+
+    def _choose_node(self, kind: str) -> Node:
+        """Only a shard's owner can prepare its key, and only the leader that of a follower. So the tries alternate."""
+        number = self._this.number
+        may_serve = self._probes.subject.successes.proofs.has_served(kind, self._node)
+        if kind == self.kind or (number % 2 == 0 if may_serve else number % 2 == 1):
+            return self._node
+        if self._probes.subject.is_eventual and may_serve:
+            return self._node  # a node need delete only what it has seen
+        ranked = self._probes.rank_nodes(kind)
+        return ranked[number // 2 % len(ranked)]
 
     def new_value(self) -> int:
-        return next(self.values)
+        return next(self._values)
 
     async def wait(self) -> bool:
-        if self.clients.now_s() - self.began_s >= self.patience_s:
+        if self._clients.now_s() - self._began_s >= self._this.patience_s:
             return False
-        await self.clients.back_off(self.began_s)
+        await self._clients.back_off(self._began_s)
         return True
 
 
-class _Probes:
-    """One series of probes at these `nodes`. Their operations are part of the history, and are checked like others."""
+class Probes:
+    """One series of probes at these `nodes`, such as the probes of one audit."""
 
     def __init__(self, subject: Subject, nodes: Sequence[Node]) -> None:
         workload = subject.audited
-        self._subject = subject
+        self.subject = subject
+        self.nodes = nodes
+        self.first_index = len(subject.recorder)
+        self.began_ns = subject.now_ns()
+        self.updated_keys: dict[Key, None] = {}
+        """The keys that a probe may have changed, in order."""
+        self.has_created_key = False
+        """Whether a new key has accepted an update."""
         self._workload = workload
         self._clients = subject.clients
-        self._nodes = nodes
-        self._stream_reads = workload.stream_reads if isinstance(workload, HasStreamReads) else ()
-        self._delete_kind = workload.delete_kind if isinstance(workload, Deleting) and workload.may_delete else None
-        self._keys = subject.keys.generate_unused()
-        self._first_index = len(subject.recorder)
-        self._reads_since_index = self._first_index
-        self._healed_ns = subject.now_ns()
+        self._unused_keys = subject.keys.generate_unused()
+        self._values = filter(workload.is_small, count(_FIRST_VALUE + self.first_index * _VALUES_PER_EVENT))
+        self._pause_s = 0.0
+        self._new_keys: set[Key] = set()
+        self._known: set[Key] = set()
+        """The keys that are new, or that have been read through every node."""
+        self._states: dict[Key, object] = {}
+        """What the keys held when they were last read, unless an update has been acknowledged since."""
+        self._busy: set[Key] = set()
+        self._silent: set[Node] = set()
+        """The nodes that have refused a read, and have no duty to read."""
 
-    # -- before the faults
+    # -- kinds, keys and nodes
 
-    async def learn_kinds(self) -> None:
-        """Probe each kind at every node, since the first fault may come too soon for the workload to do that."""
-        self._subject.successes.note_calm()
-        deadline_s = self._clients.now_s() + _LEARNING_LIMIT_S
-        idle_passes = 0
-        for number in count():
-            table = self._subject.successes
-            kinds = [kind for kind in self._workload.list_kinds() if kind not in table.shared_kinds]
-            if not kinds or idle_passes == _MAX_IDLE_PASSES or self._clients.now_s() >= deadline_s:
-                return
-            known = self._count_known()
-            await self._probe_at_once(dict.fromkeys(self._nodes, kinds), prepares_itself=number % 2 == 0)
-            idle_passes = idle_passes + 1 if self._count_known() == known else 0
+    def list_update_kinds(self) -> list[str]:
+        return [kind for kind in self._workload.list_kinds() if kind not in self._workload.reads]
 
-    def _count_known(self) -> int:
-        table = self._subject.successes
-        return len(table.shared_kinds) + sum(len(table.list_nodes(kind)) for kind in table.kinds)
+    @property
+    def has_streams(self) -> bool:
+        """Whether each key needs streams to be read in the end, which takes so long that probes must use few keys."""
+        return any(map(self._is_stream, self._workload.list_kinds()))
 
-    # -- after the faults
+    def _is_stream(self, kind: str | None) -> bool:
+        return isinstance(self._workload, HasStreamReads) and kind in self._workload.stream_reads
 
-    async def confirm(self, attempt: Attempt) -> Findings:
-        """Report the first kind of operation that no longer succeeds where it must. Gives up if a node exits.
+    def create_keys(self, number: int) -> list[Key]:
+        """Return that many keys that have never been used, or fewer if `max_keys` does not allow that."""
+        if not self._workload.has_independent_keys:
+            return [None]
+        keys: list[Key] = list(islice(self._unused_keys, number))
+        self._new_keys.update(keys)
+        self._known.update(keys)
+        self._states.update(dict.fromkeys(keys))
+        return keys
 
-        The attempt's earlier reads count as well, since they needed no preparation.
-        """
-        self._reads_since_index = attempt.first_index
-        since_healed = self._subject.recorder.peek(attempt.first_index)
-        self._healed_ns = min((event.time for event in since_healed), default=self._healed_ns)
-        kinds = self._workload.list_kinds()
-        plan: dict[Node, list[str]] = {node: [] for node in self._nodes}
-        for kind in kinds:
-            owing = self._list_owing(kind)
-            if not self._list_required(kind):
-                owing = owing[:1]
-            for node in owing:
-                plan[node].append(kind)
-        await self._probe_at_once(plan, prepares_itself=False)
+    def list_succeeded(self, kind: str) -> list[Node]:
+        """Return the nodes at which the kind has succeeded during this series."""
+        return self.subject.successes.list_nodes(kind, self.first_index)
 
-        findings = Findings()
-        for kind in kinds:
-            if kind == self._delete_kind:
-                await self._seek_first_success(kind)
-            if kind not in self._subject.successes.kinds:
-                findings += report_unconfirmed(f"{kind} has never succeeded, so its recovery is not confirmed")
-                continue
-            errors = await self._retry(kind, attempt)
-            if errors is None:
-                break
-            findings += self._judge(kind, errors)
-            if findings.failures:
-                break
-        return findings
-
-    async def _seek_first_success(self, kind: str) -> None:
-        """Try a kind twice at each node, unless it has succeeded. Deletes are so rare that all may fail by chance."""
-        for node in self._nodes:
-            for number in range(2):
-                if kind in self._subject.successes.kinds:
-                    return
-                self._clients.prepare_try(node, number)
-                with suppress(NoSuccess):
-                    await self._probe(kind, node, self._create_key(), prepares_itself=True)
-
-    async def find_impaired(self) -> list[Node]:
-        """Return the nodes that are excused from recovering, and at which a kind fails that all others serve."""
-        excused = [node for node in self._subject.cluster.ledger.list_excused(RECOVERY) if node in self._nodes]
-        shared = [kind for kind in self._workload.list_kinds() if kind in self._subject.successes.shared_kinds]
-
-        def find_lacking() -> dict[Node, list[str]]:
-            kinds = {node: [kind for kind in shared if node not in self._list_succeeded(kind)] for node in excused}
-            return {node: own for node, own in kinds.items() if own}
-
-        # No verdict depends on these nodes, so they do not get the whole recovery timeout.
-        for number in range(_MIN_TRIES):
-            for node, kinds in find_lacking().items():
-                self._clients.prepare_try(node, number)
-                await self._probe_at_once({node: kinds}, prepares_itself=number % 2 == 1)
-        return list(find_lacking())
-
-    async def _retry(self, kind: str, attempt: Attempt) -> dict[Node, str] | None:
-        """Probe one node at a time, until the recovery timeout. Return their last errors, or None if a node exits."""
-        clients = self._clients
-        timer = attempt.clock.start_timer()
-        errors: dict[Node, str] = {}
-        for number in count():
-            waited_s = min(timer.elapsed_s, timer.limit_s)
-            prepares_itself = number % 2 == 1
-            for node in self._list_owing(kind):
-                if not self._list_owing(kind):  # one node was enough
-                    break
-                clients.prepare_try(node, number)
-                try:
-                    await self._probe(kind, node, self._create_key(), prepares_itself, waited_s)
-                except NoSuccess as failure:
-                    if self._workload.find_kind(failure.completion) == kind:
-                        errors[node] = str(failure)
-
-            is_over = waited_s >= timer.limit_s and number + 1 >= _MIN_TRIES
-            if is_over or not self._list_owing(kind):
-                break
-            if await attempt.is_interrupted():
-                return None
-            await clients.back_off(timer.began_s)
-        return errors
-
-    def _judge(self, kind: str, errors: Mapping[Node, str]) -> Findings:
-        """Report the kind if it has failed for good. It is only unconfirmed if its key was never prepared."""
-        owing = sorted(self._list_owing(kind), key=self._nodes.index)
-        if not owing:
-            return Findings()
-        failed = [node for node in owing if node in errors]
-        if not failed or (failed != owing and not self._list_required(kind)):
-            untried = ", ".join(node for node in owing if node not in errors)
-            return report_unconfirmed(f"{kind} was not tried at {untried}, since no key could be prepared for it")
-
-        # Followers may only say that they do not lead, so quote the node that served last.
-        witness = next(node for node in self._list_owing(kind) if node in errors)
-        last_error = describe_last_error(short(errors[witness]), self._subject.test.operation_timeout_s)
-        message = f"{kind} no longer succeeds at {', '.join(failed)}; {last_error}"
-        served_ns = self._subject.cluster.served_ns
-        is_deaf = all(served_ns.get(node, -1) < self._healed_ns for node in failed)
-        if is_deaf:  # baselines know this failure from the roll call
-            message = f"the clients of {', '.join(failed)} succeeded before the faults, but no longer do; {last_error}"
-            return report_problem(Problem(message, DEAF_NODE_RULE))
-        if self._list_succeeded(kind):
-            return Findings(failures=(FailedAudit(message, f"{kind} no longer succeeds at a node"),))
-        if not self._has_any_update():
-            message = f"it accepts no updates: {message}"
-        return Findings(failures=(FailedAudit(message, f"{kind} no longer succeeds"),))
-
-    def _has_any_update(self) -> bool:
-        workload = self._workload
-        return any(self._list_succeeded(kind) for kind in workload.list_kinds() if kind not in workload.reads)
-
-    def _list_succeeded(self, kind: str) -> list[Node]:
-        since_index = self._reads_since_index if self._is_plain_read(kind) else self._first_index
-        return self._subject.successes.list_nodes(kind, since_index)
-
-    def _is_plain_read(self, kind: str) -> bool:
-        """Return whether the kind reads any key without preparation. A stream has to deliver something new."""
-        return kind == self._workload.read_kind and kind not in self._stream_reads
-
-    def _list_required(self, kind: str) -> list[Node]:
-        """Return the nodes at each of which the kind must succeed. There are none if any one node suffices."""
-        if kind not in self._subject.successes.shared_kinds:
-            return []
-        return [node for node in self._subject.cluster.list_required() if node in self._nodes]
-
-    def _list_owing(self, kind: str) -> list[Node]:
-        """Return the nodes at which the kind still has to be probed, beginning with the likeliest to succeed."""
-        succeeded = self._list_succeeded(kind)
-        if required := self._list_required(kind):
-            return [node for node in required if node not in succeeded]
-        return [] if succeeded else self._rank_nodes(kind)
-
-    def _rank_nodes(self, kind: str) -> list[Node]:
+    def rank_nodes(self, kind: str) -> list[Node]:
         """Return the nodes by how recently the kind has succeeded there."""
-        ranked = dict.fromkeys([*self._subject.successes.list_nodes(kind), *self._nodes])
-        return [node for node in ranked if node in self._nodes]
+        ranked = dict.fromkeys([*self.subject.successes.list_nodes(kind), *self.nodes])
+        return [node for node in ranked if node in self.nodes]
 
-    # -- single probes
+    def slow_down(self, pause_s: float) -> None:
+        """Pause before each operation from now on, at least twice as long as so far."""
+        self._pause_s = max(pause_s, 2 * self._pause_s)
 
-    async def _probe_at_once(self, plan: Mapping[Node, Sequence[str]], prepares_itself: bool) -> None:
-        """Probe these kinds once, at all nodes concurrently. That is fast, but a failure may be due to contention."""
-        first_index = len(self._subject.recorder)
-        deadline_s = self._clients.now_s() + self._subject.test.operation_timeout_s
-        read_key = self._create_key()  # if all nodes read one key, the table learns that they are no shards
+    # -- probing
 
-        async def probe_node(node: Node) -> None:
-            key = self._create_key()
-            for kind in reversed(plan[node]):  # the preparation of a later kind may do for an earlier one
-                is_read = kind == self._workload.read_kind
-                is_done = node in self._subject.successes.list_nodes(kind, first_index)
-                if is_read and self._delete_kind in plan[node]:
-                    is_done = False  # that probe has read only its own key
-                if is_done or self._clients.now_s() >= deadline_s:
-                    continue
-                try:
-                    await self._probe(kind, node, read_key if is_read else key, prepares_itself)
-                except NoSuccess:
-                    key = self._create_key()
+    async def probe(self, kind: str, key: Key, node: Node, this: Try, value: int | None = None) -> Refusal | None:
+        """Return why the kind has not succeeded on the key at the node, if it has not. An update writes the `value`."""
+        while key in self._busy and key is not None:
+            await self.subject.cluster.environment.sleep(_BUSY_POLL_S)
+        self._busy.add(key)
+        probe = _Probe(self, kind, key, node, this, self._values if value is None else repeat(value))
+        try:
+            state = None if kind in self._workload.reads else await self._read_before_update(key, node, this)
+            await self._workload.probe_key(probe, state)
+        except _UnreadError as error:
+            return error.refusal
+        except NoSuccess as failure:
+            return None if probe.has_succeeded else self._interpret(kind, failure)
+        finally:
+            self._busy.discard(key)
+        return None
 
-        await self._clients.on_all(list(plan), probe_node)
+    def _interpret(self, kind: str, failure: NoSuccess) -> Refusal | None:
+        completion = failure.completion
+        if completion.error == "mismatch":
+            return None  # the node has made its comparison, and the check of the history judges the result
+        node = self.subject.test.find_node(completion.process)
+        return Refusal(node, str(failure), prepares=self._workload.find_kind(completion) != kind)
 
-    async def _probe(self, kind: str, node: Node, key: _FreshKey, prepares_itself: bool, waited_s: float = 0) -> None:
-        """Probe the kind at the node. Raises `NoSuccess`.
+    async def perform(self, node: Node, operation: Template) -> Event:
+        """Perform one operation at the node. Raises `NoSuccess`."""
+        if self._pause_s:
+            await self.subject.cluster.environment.sleep(self._pause_s)
+        is_update = self._workload.find_kind(operation) not in self._workload.reads
+        updated = self._workload.find_keys(operation) if is_update else ()
+        try:
+            completion = await self._clients.perform(self._clients.find_thread(node), operation)
+        except NoSuccess as failure:
+            if failure.completion.type == "info":
+                self.updated_keys.update(dict.fromkeys(updated))
+            raise
+        for key in updated:
+            self.updated_keys[key] = None
+            self._states.pop(key, None)
+            self.has_created_key |= key in self._new_keys
+        return completion
 
-        The key of a shard can be prepared only by the node itself, and that of a follower only by the leader. The
-        longer the retries have `waited_s`, the longer this one waits for a delivery.
-        """
-        clients = self._clients
-        test = self._subject.test
-        if kind == self._delete_kind and self._subject.is_eventual:
-            prepares_itself = True  # a node need delete only what it has seen
+    # -- the reads before an update
 
-        def choose_thread(operation: Template) -> int:
-            own_kind = self._workload.find_kind(operation)
-            stays_here = prepares_itself or own_kind == kind or own_kind in self._subject.successes.shared_kinds
-            return clients.find_thread(node if stays_here else self._rank_nodes(own_kind)[0])
+    async def _read_before_update(self, key: Key, node: Node, this: Try) -> object:
+        """Return what the key holds, or None if no read can tell. Raises `_UnreadError`."""
+        read_kind = self._workload.read_kind
+        if read_kind is None or self._is_stream(read_kind) or key is None:
+            return None
+        if key not in self._known:
+            self._states[key] = await self._read_everywhere(read_kind, key, this)
+            self._known.add(key)
+        elif key not in self._states:
+            self._states[key] = await self._read_anywhere(read_kind, key, node)
+        return self._states[key]
 
-        patience_s = max(test.operation_timeout_s, waited_s)
-        thread = clients.find_thread(node)
-        probe = _Probe(kind, key.number, thread, key.values, clients, choose_thread, clients.now_s(), patience_s)
-        await self._workload.run_probe(probe)
+    async def _read_anywhere(self, read_kind: str, key: Key, preferred: Node) -> object:
+        refusals = []
+        for node in dict.fromkeys([preferred, *self.rank_nodes(read_kind)]):
+            answer = await self._read(key, node)
+            if not isinstance(answer, Refusal):
+                return answer
+            refusals.append(answer)
+        raise _UnreadError(refusals[0])
 
-    def _create_key(self) -> _FreshKey:
-        number = next(self._keys)
-        return _FreshKey(number, count(find_first_value(number) + 1))
+    async def _read_everywhere(self, read_kind: str, key: Key, this: Try) -> object:
+        """Until the last tries, each replica that has the key must answer, and must have caught up."""
+        proofs = self.subject.successes.proofs
+        replicas = [node for node in self.subject.list_bound_nodes() if proofs.is_replica(read_kind, node)]
+        readers = {*replicas, *self.list_succeeded(read_kind)}
+        asked = [node for node in self.nodes if this.is_last or node in readers or node not in self._silent]
+        answers = await self._clients.on_all(asked or self.nodes, partial(self._read, key))
+
+        refusals = [answer for answer in answers.values() if isinstance(answer, Refusal)]
+        states = {node: answer for node, answer in answers.items() if not isinstance(answer, Refusal)}
+        self._silent.update(refusal.node for refusal in refusals)
+        if not states:
+            raise _UnreadError(refusals[0])
+        if not this.is_last:
+            for refusal in refusals:
+                if refusal.node in replicas and proofs.has_served_key(refusal.node, key):
+                    raise _UnreadError(refusal)
+            self._require_agreement(key, states)
+        return next(iter(states.values()))
+
+    def _require_agreement(self, key: Key, states: Mapping[Node, object]) -> None:
+        """Where reads may lag, no check looks at them. So an update would hide what a replica lacks."""
+        find_missing = self._find_missing
+        if find_missing is None:
+            return
+        contents = [self._workload.extract_content(state) for state in states.values()]
+        for (node, state), content in zip(states.items(), contents, strict=True):
+            if content != contents[0] or find_missing(key, state):
+                raise _UnreadError(Refusal(node, "the replicas have not caught up", prepares=True))
+
+    @cached_property
+    def _find_missing(self) -> FindMissing | None:
+        return self._workload.expect_updates(self.subject.keys.list_events())
+
+    async def _read(self, key: Key, node: Node) -> object:
+        """Return the node's answer, or a `Refusal`."""
+        try:
+            return await self._workload.read_state(key, partial(self.perform, node), None)
+        except NoSuccess as failure:
+            return Refusal(node, str(failure), prepares=True)

@@ -8,6 +8,7 @@ from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.checks.successes import SuccessTable
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.operations.keys import KeyScope
@@ -58,6 +59,12 @@ class Subject(Struct, frozen=True, kw_only=True):
             return False
         has_several_rounds = self.test.has_rounds and self.workload.is_repeatable
         return self.audited_workload is not None or has_several_rounds
+
+    def list_bound_nodes(self) -> list[Node]:
+        """Return the nodes with clients that must serve again whatever they have proved to serve."""
+        if self.cluster.system.may_rejoin_as_standby:
+            return []
+        return [node for node in self.cluster.list_required() if node in self.test.client_nodes]
 
     def now_ns(self) -> int:
         return self.cluster.environment.now_ns()

@@ -1,0 +1,177 @@
+"""The audit of a healthy cluster: its obligations, in the order in which they are tried.
+
+1. A few updates and reads that must succeed by the deadline. They come first, because a cluster that recovers late
+   would otherwise pass thanks to the time that the harness spends on reading.
+2. Every key is read, and then read through every node.
+3. A sample of the old keys is updated and read back. That comes last, because it destroys evidence.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.findings import Findings, report_doubt, report_obligations
+from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, ONE_NODE, READS, Obligation
+from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.run.recovery import convergence, health, keys, kinds, reads, samples, updates
+from splitbrain.harness.run.recovery.attempts import Attempt
+from splitbrain.harness.run.recovery.catch_up import wait_for_replicas
+from splitbrain.harness.run.recovery.probes import Probes
+from splitbrain.harness.run.recovery.replicas import ReplicaReads
+from splitbrain.harness.run.recovery.retries import OpenObligation, meet
+from splitbrain.harness.run.recovery.subject import Subject
+
+
+async def audit(subject: Subject, attempt: Attempt) -> Findings:
+    """Return the outcome of each obligation, and what follows from these outcomes."""
+    return await _Audit(subject, attempt).run()
+
+
+class _Audit:
+    def __init__(self, subject: Subject, attempt: Attempt) -> None:
+        self._subject = subject
+        self._attempt = attempt
+        self._workload = subject.audited
+        self._nodes = attempt.present_nodes
+        self._events_before = subject.keys.list_events()
+        self._probes = Probes(subject, self._nodes)
+        self._outcomes = _list_nodes_without_clients(subject)
+
+    @property
+    def _findings(self) -> Findings:
+        return report_obligations(self._outcomes)
+
+    async def run(self) -> Findings:
+        subject = self._subject
+        attempt = self._attempt
+        answering = await updates.warm_up(subject)
+        await self._try_first_operations()
+        attempt.keep(await updates.read_by_updating(subject, attempt, answering))
+        await self._meet([reads.EveryKey(subject, attempt, keys.FinalOperations.of_attempt(subject, attempt))])
+        if self._findings.unserved_keys or await attempt.is_interrupted():
+            return self._finish()
+
+        await keys.let_reads_catch_up(subject, attempt)
+        # Baselines know the signatures of the adapter's probe, so its failure precedes the others.
+        of_adapter = await health.run_adapter_probe(subject, attempt.clock.find_remaining_s())
+        replicas = ReplicaReads(subject, attempt)
+        await self._read_through_every_node(replicas)
+        if not of_adapter.failures and self._has_passed and not subject.spares_old_keys:
+            await self._update_old_keys(replicas)
+        if self._findings.lag is None:
+            await self._wait_for_own_updates(replicas)
+        self._outcomes += self._summarize_reads(replicas)
+
+        so_far = of_adapter + self._findings
+        is_catching_up = any(each.topic == CATCH_UP and each.if_failed == "unknown" for each in self._outcomes)
+        converged = (
+            Findings() if is_catching_up else await convergence.read_if_needed(subject, attempt, replicas, so_far)
+        )
+        return of_adapter + self._finish() + converged + replicas.compare() + Findings(left_out=replicas.left_out)
+
+    @property
+    def _has_passed(self) -> bool:
+        findings = self._findings
+        return not findings.failures and findings.lag is None
+
+    async def _meet(self, obligations: Sequence[OpenObligation]) -> None:
+        self._outcomes += await meet(self._subject, self._attempt, obligations)
+
+    async def _try_first_operations(self) -> None:
+        probes = self._probes
+        workload = self._workload
+        obligations = kinds.list_required_kinds(probes)
+        if workload.read_kind is not None and workload.expect_updates(()) is None:  # one read shows all there is
+            obligations += samples.list_first_old_key(probes, workload.list_stored_keys(self._events_before))
+        obligations += samples.list_new_keys(probes)
+        obligations += kinds.list_sizes(probes, workload.list_largest_updates(self._events_before))
+        obligations += kinds.list_expected_kinds(probes)
+        with self._subject.recorder.probing():
+            await self._meet(obligations)
+
+    async def _read_through_every_node(self, replicas: ReplicaReads) -> None:
+        clock = self._attempt.clock
+        await replicas.read_through_every_node(replicas.keys)
+        if self._has_passed:
+            await self._meet(reads.list_refused_reads(self._subject, replicas, self._nodes, replicas.keys))
+        untouched = [key for key in replicas.keys if key not in self._probes.updated_keys or key is None]
+        deadline_s = clock.find_catch_up_deadline_s(self._subject.clients.now_s())
+        self._outcomes += await wait_for_replicas(
+            self._subject, self._attempt, replicas, untouched, self._events_before, deadline_s
+        )
+
+    async def _update_old_keys(self, replicas: ReplicaReads) -> None:
+        subject = self._subject
+        attempt = self._attempt
+        if not convergence.may_overwrite(subject, replicas):
+            return
+        stored = self._workload.list_stored_keys(subject.keys.list_events())
+        old = set(self._workload.keys(self._events_before))
+        obligations = samples.list_old_keys(
+            self._probes, [key for key in stored if key in old], [key for key in stored if key not in old]
+        )
+        if not obligations:
+            return
+
+        first_index = len(subject.recorder)
+        operations = keys.FinalOperations(subject, attempt.exits, attempt.clock.began_ns, first_index)
+        with subject.recorder.probing():
+            self._outcomes += await meet(subject, attempt, obligations, attempt.clock.start_timer().deadline_s)
+            # Like all keys, these need their final operations after their last update.
+            updated: list[Key] = operations.list_keys()
+            read_back = await meet(subject, attempt, [reads.EveryKey(subject, attempt, operations)])
+            self._outcomes += [outcome for outcome in read_back if outcome.outcome != MET]
+            if self._has_passed and not subject.is_eventual:
+                await operations.catch_up(attempt.clock.timeout_s, attempt.exit_count)
+        await replicas.read_through_every_node(updated)
+        if self._has_passed:
+            await self._meet(reads.list_refused_reads(subject, replicas, self._list_unblamed_nodes(), updated))
+
+    def _list_unblamed_nodes(self) -> list[str]:
+        blamed = {
+            node for each in self._outcomes if each.topic == READS and each.outcome == FAILED for node in each.nodes
+        }
+        return [node for node in self._nodes if node not in blamed]
+
+    async def _wait_for_own_updates(self, replicas: ReplicaReads) -> None:
+        """The audit's updates are new, so replicas get the whole timeout for them."""
+        subject = self._subject
+        deadline_s = self._attempt.clock.start_replica_timer().deadline_s
+        outcomes = await wait_for_replicas(
+            subject, self._attempt, replicas, replicas.keys, subject.keys.list_events(), deadline_s
+        )
+        self._outcomes = [*(each for each in self._outcomes if each.topic != CATCH_UP), *outcomes]
+
+    def _summarize_reads(self, replicas: ReplicaReads) -> list[Obligation]:
+        if self._workload.read_kind is None:
+            return reads.summarize_looks(self._subject, self._attempt.first_index)
+        return reads.summarize_reads(self._subject, replicas, self._nodes)
+
+    def _finish(self) -> Findings:
+        subject = self._subject
+        findings = self._findings
+        excused = subject.cluster.ledger.list_excused(RECOVERY)
+        failed = [each for each in self._outcomes if each.topic == ONE_NODE and each.outcome == FAILED]
+        damaged = frozenset(node for each in failed for node in each.nodes if node in excused)
+        return findings + self._doubt_failure(findings) + Findings(damaged=damaged, end_ns=subject.now_ns())
+
+    def _doubt_failure(self, findings: Findings) -> Findings:
+        """Report that a node without clients may be the leader or the shard that a failed obligation has needed."""
+        unasked = _list_nodes_without_clients(self._subject)
+        if not unasked or findings.main_failure is None:
+            return Findings()
+        proofs = self._subject.successes.proofs
+        kinds_served = self._subject.successes.kinds
+        if all(any(proofs.is_replica(kind, node) for node in self._nodes) for kind in kinds_served):
+            return Findings()
+        return report_doubt(f"{unasked[0].problem}; {unasked[0].advice}")
+
+
+def _list_nodes_without_clients(subject: Subject) -> list[Obligation]:
+    nodes = tuple(node for node in subject.test.nodes if node not in subject.test.client_nodes)
+    if not nodes:
+        return []
+    problem = f"no client belongs to {', '.join(nodes)}"
+    advice = "use --concurrency 1n or more"
+    return [Obligation(topic=READS, outcome=NOT_TRIED, nodes=nodes, problem=problem, advice=advice)]

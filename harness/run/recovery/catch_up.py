@@ -1,0 +1,156 @@
+"""The obligation of each replica to catch up, for workloads whose reads may lag.
+
+No check of the history can tell a lagging read from a loss, so the reads are repeated until the deadline. A replica
+whose answers still change by then may only be slow, and the run cannot say that it has lost anything.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Event, Key
+from splitbrain.harness.checks.findings import MISSING_DATA_RULE
+from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, Obligation
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.attempts import Attempt
+from splitbrain.harness.run.recovery.clock import LAST_TRIES_S
+from splitbrain.harness.run.recovery.convergence import would_pass
+from splitbrain.harness.run.recovery.evidence import gather_for_key, name_key
+from splitbrain.harness.run.recovery.replicas import ReplicaReads
+from splitbrain.harness.run.recovery.subject import Subject
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.workloads.auditable import FindMissing, Missing
+
+_Behind = Mapping[Node, Sequence[Key]]
+
+
+async def wait_for_replicas(
+    subject: Subject,
+    attempt: Attempt,
+    replicas: ReplicaReads,
+    keys: Sequence[Key],
+    events: Sequence[Event],
+    deadline_s: float,
+) -> list[Obligation]:
+    """Wait until the replicas of these keys show the updates among the events, if their reads may lag."""
+    find_missing = subject.audited.expect_updates(events)
+    if find_missing is None or subject.audited.read_kind is None:
+        return []
+    return await _CatchUp(subject, attempt, replicas, keys, find_missing).wait(deadline_s)
+
+
+class _CatchUp:
+    def __init__(
+        self, subject: Subject, attempt: Attempt, replicas: ReplicaReads, keys: Sequence[Key], find_missing: FindMissing
+    ) -> None:
+        self._subject = subject
+        self._attempt = attempt
+        self._clients = subject.clients
+        self._replicas = replicas
+        self._keys = keys
+        self._find_missing = find_missing
+        self._required = [node for node in subject.cluster.list_required() if node in attempt.present_nodes]
+        self._changed_s: dict[Node, float] = {}
+        """When each node last gave a new answer for a key on which it was behind."""
+
+    async def wait(self, deadline_s: float) -> list[Obligation]:
+        clients = self._clients
+        for key in self._keys:
+            if not self._replicas.find_answers(key):
+                await self._replicas.read_anywhere(key, self._attempt.present_nodes)  # or a lagging read stays the last
+
+        began_s = clients.now_s()
+        behind = self._find_behind(self._keys)
+        asked_s = began_s
+        while behind and asked_s < deadline_s + LAST_TRIES_S:
+            if await self._attempt.is_interrupted():
+                return []
+            await clients.back_off(began_s, limit_s=self._attempt.clock.allowance_s / 2)
+            asked_s = clients.now_s()
+            await clients.on_all(list(behind), partial(self._read_again, behind))
+            behind = self._find_behind(list(dict.fromkeys(key for keys in behind.values() for key in keys)))
+        return await self._conclude(behind, deadline_s)
+
+    def _find_lagging(self, key: Key) -> dict[Node, Missing]:
+        answers = self._replicas.find_answers(key)
+        missing = {node: self._find_missing(key, state) for node, state in answers.items()}
+        return {node: update for node, update in missing.items() if update is not None}
+
+    def _find_behind(self, keys: Sequence[Key]) -> _Behind:
+        """Return the keys that each required node has to read again, because it lags or differs from the others."""
+        behind: dict[Node, list[Key]] = {node: [] for node in self._required}
+        disputed = set(self._replicas.list_disputed_keys(keys)) if self._subject.is_eventual else set()
+        if disputed and would_pass(self._subject, self._replicas, disputed):
+            disputed = set()
+        for key in keys:
+            lagging = self._find_lagging(key)
+            nodes = self._replicas.find_answers(key) if key in disputed and not lagging else lagging
+            for node in nodes.keys() & behind.keys():
+                behind[node].append(key)
+        return {node: own for node, own in behind.items() if own}
+
+    async def _read_again(self, behind: _Behind, node: Node) -> None:
+        replicas = self._replicas
+        thread = self._clients.find_thread(node)
+        extract_content = self._subject.audited.extract_content
+        for key in behind[node]:
+            before = extract_content(replicas.find_answers(key)[node])
+            if not await replicas.read(key, thread):
+                self._clients.reconnect(thread)
+                return
+            if extract_content(replicas.find_answers(key)[node]) != before:
+                self._changed_s[node] = self._clients.now_s()
+
+    async def _conclude(self, behind: _Behind, deadline_s: float) -> list[Obligation]:
+        outcomes = {node: self._judge(node, behind, deadline_s) for node in self._attempt.present_nodes}
+        blamed = [
+            node for node, outcome in outcomes.items() if outcome.outcome == FAILED and outcome.if_failed == "invalid"
+        ]
+        # Some checks look only at the last read of a key, which must come from a node that is at fault, if any.
+        for key in self._keys:
+            if lagging := self._find_lagging(key):
+                up_to_date = [node for node in self._replicas.find_answers(key) if node not in lagging]
+                await self._replicas.read_anywhere(key, [node for node in blamed if node in lagging] or up_to_date)
+        reading = [outcome for node, outcome in outcomes.items() if node in self._replicas.serving_nodes]
+        return sorted(reading, key=lambda outcome: outcome.nodes[0] not in blamed)
+
+    def _judge(self, node: Node, behind: _Behind, deadline_s: float) -> Obligation:
+        lagging = [key for key in self._keys if node in self._find_lagging(key)]
+        met = Obligation(topic=CATCH_UP, outcome=MET, nodes=(node,))
+        if not lagging and node not in behind:
+            return met
+        key = next((key for key in lagging if self._is_certain(key, node)), (lagging or behind[node])[0])
+        if node not in behind or node in self._replicas.find_errors(behind[node][0]):
+            return replace(met, outcome=NOT_TRIED, problem=f"{node} had not caught up, but did not have to serve")
+
+        failure = replace(met, outcome=FAILED, evidence=replace(gather_for_key(self._subject, key, ()), node=node))
+        name = name_key(self._subject, key)
+        # If replicas only differ, any of them may be the replica that is behind.
+        changed_s = self._changed_s.get(node, 0) if lagging else max(self._changed_s.values(), default=0)
+        if changed_s >= deadline_s - self._attempt.clock.allowance_s:
+            problem = f"{node} was still catching up at the recovery timeout, for example on {name}"
+            return replace(failure, if_failed="unknown", problem=problem, advice="raise --recovery-timeout")
+        if not lagging:
+            return replace(failure, problem=f"the replicas still differ on {name}")
+        return self._describe_missing(failure, key, node)
+
+    def _is_certain(self, key: Key, node: Node) -> bool:
+        """Whichever update is the last, replicas that still disagree have not converged."""
+        lagging = self._find_lagging(key)
+        return lagging[node].is_certain or len(lagging) < len(self._replicas.find_answers(key))
+
+    def _describe_missing(self, failure: Obligation, key: Key, node: Node) -> Obligation:
+        lagging = self._find_lagging(key)
+        alike = ", ".join(other for other in self._required if lagging.get(other) == lagging[node])
+        lack = f"at {alike}, {name_key(self._subject, key)} still lacks {lagging[node].description}"
+        problem = short(f"acknowledged data is missing: {lack}", 300)
+        if not self._is_certain(key, node):
+            problem = f"it seems that {problem}, but the system may have ordered the updates differently"
+            return replace(failure, if_failed="unknown", problem=problem)
+        # Without a rule, the failure is left to the check of the history, which has a counterexample.
+        return replace(
+            failure, problem=problem, rule="" if self._subject.audited.checks_last_read else MISSING_DATA_RULE
+        )

@@ -1,0 +1,250 @@
+"""The obligations that each kind of operation succeeds again: at some node, and at each node that has proved itself."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
+from splitbrain.harness.checks.obligations import ANY_NODE, FAILED, MET, NOT_TRIED, ONE_NODE, SIZE, Obligation
+from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_nodes
+from splitbrain.harness.run.recovery.probes import Probes
+from splitbrain.harness.run.recovery.retries import OpenObligation, Try
+from splitbrain.harness.workloads.auditable import LargeUpdate
+
+_NEW_KEY_TRIES = 4
+"""How many tries an update has on new keys alone. A slow node should not cost an old key its value."""
+
+_STANDBY_ADVICE = "if a node may refuse clients after a fault, set `may_rejoin_as_standby = True` in the adapter"
+
+
+def list_required_kinds(probes: Probes) -> list[OpenObligation]:
+    """Return for each kind the obligation of each replica, or else of any node."""
+    subject = probes.subject
+    successes = subject.successes
+    bound = [node for node in subject.list_bound_nodes() if node in probes.nodes]
+    obligations: list[OpenObligation] = []
+    for kind in subject.audited.list_kinds():
+        replicas = [node for node in bound if successes.proofs.is_replica(kind, node)]
+        obligations += [_AtReplica(probes, kind, node) for node in replicas]
+        if not replicas:
+            obligations.append(_AtAnyNode(probes, kind) if kind in successes.kinds else _NeverServed(probes, kind))
+    return obligations
+
+
+def list_expected_kinds(probes: Probes) -> list[OpenObligation]:
+    """Return the obligations of the nodes that have served a kind, but that even a correct system need not meet."""
+    subject = probes.subject
+    proofs = subject.successes.proofs
+    bound = subject.list_bound_nodes()
+    excused = subject.cluster.ledger.list_excused(RECOVERY)
+    obligations: list[OpenObligation] = []
+    for node in probes.nodes:
+        for kind in subject.audited.list_kinds():
+            is_replica = proofs.is_replica(kind, node)
+            if node in excused and is_replica:
+                obligations.append(_AtExcusedNode(probes, kind, node))
+            elif node in bound and not is_replica and proofs.has_served(kind, node):
+                obligations.append(_AtUnprovedNode(probes, kind, node))
+    return obligations
+
+
+def list_sizes(probes: Probes, updates: Sequence[LargeUpdate]) -> list[OpenObligation]:
+    return [_OfSize(probes, update) for update in updates]
+
+
+def choose_rule(probes: Probes, kind: str) -> str:
+    """Return the rule for a kind that has failed. Baselines know these rules from the audits of early revisions."""
+    return f"{kind} no longer succeeds at a node" if probes.list_succeeded(kind) else f"{kind} no longer succeeds"
+
+
+class _OfKind(OpenObligation):
+    """The obligation that a kind succeeds at one of the nodes, on any key. Keys may move, so none is prescribed."""
+
+    topic = ANY_NODE
+    value: int | None = None
+
+    def __init__(self, probes: Probes, kind: str, nodes: Sequence[Node]) -> None:
+        super().__init__(nodes)
+        self._probes = probes
+        self._subject = probes.subject
+        self._kind = kind
+        self._old_keys = self._list_old_keys()
+        self._old_key_count = 0
+        self._refusals: list[Refusal] = []
+        self._is_refused = False
+        """Whether the kind itself was refused after the deadline, and not only its preparation."""
+        self._server: Node | None = None
+
+    def _list_old_keys(self) -> list[Key]:
+        """Return keys that the nodes have served. Faults harm new keys and compaction old keys, so others are first."""
+        proofs = self._subject.successes.proofs
+        keys = list(dict.fromkeys(key for node in self.nodes for key in proofs.list_served_keys(self._kind, node)))
+        keys = keys or self._subject.audited.keys(self._subject.keys.list_events())
+        if not keys:
+            return []
+        # The oldest keys come early all the same, since the nodes have proved themselves on those keys.
+        positions = [len(keys) // 3, 2 * len(keys) // 3, *range(min(len(keys), len(self._subject.test.nodes)))]
+        return list(dict.fromkeys([*(keys[position] for position in positions), *reversed(keys)]))
+
+    async def try_once(self, this: Try) -> bool:
+        if self._is_met_already():
+            return True
+        for key in self._choose_keys(this):
+            for node in (node for node in self._probes.rank_nodes(self._kind) if node in self.nodes):
+                refusal = await self._probes.probe(self._kind, key, node, this, self.value)
+                if refusal is None:
+                    self._server = node
+                    return True
+                self._refusals.append(refusal)
+                self._is_refused |= this.is_last and not refusal.prepares
+                if this.must_stop():
+                    return False
+        return False
+
+    def _is_met_already(self) -> bool:
+        self._server = next((node for node in self._probes.list_succeeded(self._kind) if node in self.nodes), None)
+        return self._server is not None
+
+    def _choose_keys(self, this: Try) -> list[Key]:
+        """Return a new key and, if that may not be enough, an old key: a quota or a range of keys may be the reason."""
+        is_read = self._kind in self._subject.audited.reads and not self._probes.has_streams
+        new_keys = [] if is_read and self._old_keys and not this.number else self._probes.create_keys(1)
+        is_patient = self.is_patient and not this.is_last and this.number < _NEW_KEY_TRIES
+        if not self._old_keys or (new_keys and is_patient and not is_read):
+            return new_keys
+        self._old_key_count += 1
+        return list(dict.fromkeys([*new_keys, self._old_keys[(self._old_key_count - 1) % len(self._old_keys)]]))
+
+    async def conclude(self, has_failed: bool) -> Obligation | None:
+        if not has_failed:
+            return Obligation(topic=self.topic, outcome=MET, kind=self._kind, nodes=self._list_servers(), keys=1)
+        if not self._is_refused:
+            return self.leave_untried(f"{self._kind} was not tried at {self._place}, since no key could be prepared")
+        evidence = gather_for_nodes(self._subject, self._refusals)
+        return self._describe_failure(replace(self.leave_untried(), outcome=FAILED, evidence=evidence))
+
+    def _list_servers(self) -> tuple[Node, ...]:
+        succeeded = {self._server, *self._probes.list_succeeded(self._kind)}
+        return tuple(node for node in self.nodes if node in succeeded)
+
+    def leave_untried(self, problem: str = "") -> Obligation:
+        return Obligation(topic=self.topic, outcome=NOT_TRIED, kind=self._kind, nodes=(*self.nodes,), problem=problem)
+
+    @property
+    def _place(self) -> str:
+        return ", ".join(self.nodes)
+
+    def _describe_failure(self, failure: Obligation) -> Obligation:
+        return self._blame(failure, self.nodes)
+
+    def _blame(self, failure: Obligation, nodes: Sequence[Node]) -> Obligation:
+        probes = self._probes
+        names = ", ".join(nodes)
+        served_ns = self._subject.cluster.served_ns
+        if all(served_ns.get(node, -1) < probes.began_ns for node in nodes):
+            problem = f"the clients of {names} succeeded before the faults, but no longer do"
+            return replace(failure, problem=problem, rule=DEAF_NODE_RULE)
+        problem = f"{self._kind} no longer succeeds at {names}"
+        if not any(map(probes.list_succeeded, probes.list_update_kinds())):
+            problem = f"it accepts no updates: {problem}"
+        return replace(failure, problem=problem, rule=choose_rule(probes, self._kind))
+
+
+class _AtAnyNode(_OfKind):
+    def __init__(self, probes: Probes, kind: str) -> None:
+        super().__init__(probes, kind, probes.nodes)
+
+
+class _NeverServed(_AtAnyNode):
+    """A kind that has not worked so far. It may have been so rare that it always met a fault."""
+
+    is_patient = False
+
+    async def conclude(self, has_failed: bool) -> Obligation | None:
+        if has_failed:
+            return self.leave_untried(f"{self._kind} has never succeeded, so its recovery is not confirmed")
+        return await super().conclude(has_failed)
+
+
+class _OfSize(_AtAnyNode):
+    """The obligation that some node accepts a value again, which is exactly as large since it is the same."""
+
+    topic = SIZE
+
+    def __init__(self, probes: Probes, update: LargeUpdate) -> None:
+        super().__init__(probes, probes.list_update_kinds()[0])
+        self.value = update.value
+        self._size = update.size
+        self._old_keys.insert(min(1, len(self._old_keys)), update.key)  # a limit on sizes may include the key
+
+    def _is_met_already(self) -> bool:
+        return False
+
+    def _list_servers(self) -> tuple[Node, ...]:
+        return tuple(node for node in self.nodes if node == self._server)
+
+    def _describe_failure(self, failure: Obligation) -> Obligation:
+        problem = f"no node accepts a value of {self._size} bytes any more"
+        return replace(failure, problem=problem, rule="a size of value is no longer accepted")
+
+
+class _AtOneNode(_OfKind):
+    topic = ONE_NODE
+
+    def __init__(self, probes: Probes, kind: str, node: Node) -> None:
+        super().__init__(probes, kind, [node])
+
+
+class _AtReplica(_AtOneNode):
+    def _describe_failure(self, failure: Obligation) -> Obligation:
+        proofs = self._subject.successes.proofs
+        succeeded = self._probes.list_succeeded(self._kind)
+        replicas = [node for node in self._subject.list_bound_nodes() if proofs.is_replica(self._kind, node)]
+        failure = self._blame(failure, [node for node in replicas if node not in succeeded])
+        return replace(failure, advice=_STANDBY_ADVICE) if succeeded else failure
+
+
+class _AtDoubtfulNode(_AtOneNode):
+    """An obligation whose failure only causes a warning. One warning about a node is enough."""
+
+    def is_explained_by(self, failure: Obligation) -> bool:
+        return super().is_explained_by(failure) or (failure.topic == ONE_NODE and failure.nodes == (*self.nodes,))
+
+
+class _AtExcusedNode(_AtDoubtfulNode):
+    is_patient = False
+
+    def _describe_failure(self, failure: Obligation) -> Obligation:
+        problem = f"{self._kind} no longer succeeds at {self._place}, which did not have to recover"
+        return replace(failure, problem=problem, if_failed="warning")
+
+
+class _AtUnprovedNode(_AtDoubtfulNode):
+    """A node that may have served only as the leader, or as the owner of a shard."""
+
+    async def try_once(self, this: Try) -> bool:
+        return await super().try_once(this) or self._has_usual_role
+
+    @property
+    def _has_usual_role(self) -> bool:
+        """Whether the node refuses as the undisturbed cluster's nodes did, and has never looked like a replica."""
+        proofs = self._subject.successes.proofs
+        is_usual = bool(self._refusals) and proofs.is_usual(self._refusals[-1].error)
+        return is_usual and not proofs.seems_replica(self._kind, self.nodes[0])
+
+    async def conclude(self, has_failed: bool) -> Obligation | None:
+        if not has_failed and self._server is None:
+            return None
+        return await super().conclude(has_failed)
+
+    def _describe_failure(self, failure: Obligation) -> Obligation:
+        for kind in self._subject.audited.list_kinds():  # or every later round would wait for the node
+            if self.nodes[0] not in self._probes.list_succeeded(kind):
+                self._subject.successes.proofs.forget(kind, self.nodes[0])
+        problem = f"{self._kind} no longer succeeds at {self._place}, which is damage unless its role has changed"
+        return replace(failure, problem=problem, advice=_STANDBY_ADVICE, if_failed="warning")

@@ -1,0 +1,191 @@
+"""The obligations to serve old keys: some node serves every key, and a replica that has had all keys reads them all."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Collection, Sequence
+from itertools import filterfalse
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.audit import summarize_audit
+from splitbrain.harness.checks.obligations import EVERY_KEY, FAILED, MET, NOT_TRIED, READS, Obligation
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.attempts import Attempt
+from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_key, list_refusals, name_key
+from splitbrain.harness.run.recovery.keys import FinalOperations
+from splitbrain.harness.run.recovery.replicas import ReplicaReads
+from splitbrain.harness.run.recovery.retries import OpenObligation, Try
+from splitbrain.harness.run.recovery.subject import Subject
+
+
+class EveryKey(OpenObligation):
+    """The obligation that the workload's final `operations` succeed on each of their keys, at some node."""
+
+    def __init__(self, subject: Subject, attempt: Attempt, operations: FinalOperations) -> None:
+        super().__init__(attempt.present_nodes)
+        self._subject = subject
+        self._clock = attempt.clock
+        self._operations = operations
+        self._first_index = len(subject.recorder)
+        self._keys = operations.list_keys()
+        self._unserved = self._keys
+        self._refused: list[Key] = []
+        """The one key that the last tries have asked for in vain."""
+
+    async def try_once(self, this: Try) -> bool:
+        if not this.is_last:
+            # A key that has been refused must be tried again at the deadline, however many keys are left.
+            await self._request_all(None if self._clock.is_overdue else self._clock.deadline_ns)
+            return not self._unserved
+
+        self._refused = self._list_starved(self._refused) or self._choose_refused_key()
+        for node in self._order_nodes():
+            if self._list_starved(self._refused):
+                await self._request(self._refused, [self._subject.clients.find_thread(node)])
+        if self._list_starved(self._refused):
+            return False
+        progress = self.progress
+        await self._request_all(None)
+        # The check of the history judges a key that was answered, but for example not drained.
+        return not self._unserved or (self.progress == progress and not self._list_starved(self._unserved))
+
+    async def _request_all(self, end_ns: int | None) -> None:
+        """Ask the nodes that answer together, and then each alone, for a shard. One thread then avoids contention."""
+        test = self._subject.test
+        answering = self._operations.list_answering_nodes()
+        choices: list[Collection[int]] = [test.list_threads(answering or self.nodes)]
+        choices += [test.list_threads([node]) for node in self._order_nodes()]
+        choices += [[self._subject.clients.find_thread(node)] for node in answering]
+        for threads in choices:
+            if self._unserved and (end_ns is None or self._subject.now_ns() < end_ns):
+                await self._request(self._unserved, threads, end_ns)
+
+    async def _request(self, keys: Sequence[Key], threads: Collection[int], end_ns: int | None = None) -> None:
+        await self._operations.request(keys, threads, end_ns)
+        self._unserved = self._subject.workload.unserved(self._keys, self._subject.recorder.events(self._first_index))
+        self.progress = len(self._keys) - len(self._unserved)
+
+    def _order_nodes(self) -> list[Node]:
+        answering = self._operations.list_answering_nodes()
+        return sorted(self.nodes, key=lambda node: node not in answering)
+
+    def _list_starved(self, keys: Sequence[Key]) -> list[Key]:
+        return self._subject.workload.starved(keys, self._subject.recorder.events(self._first_index)) if keys else []
+
+    def _choose_refused_key(self) -> list[Key]:
+        failed = (event for event in self._subject.recorder.peek(self._first_index) if event.error)
+        refusals = Counter(key for event in failed for key in self._subject.audited.find_keys(event))
+        return sorted(self._list_starved(self._unserved), key=lambda key: -refusals[key])[:1]
+
+    async def conclude(self, has_failed: bool) -> Obligation | None:
+        if not has_failed:
+            return Obligation(topic=EVERY_KEY, outcome=MET, keys=len(self._keys))
+        [key] = self._refused
+        evidence = gather_for_key(self._subject, key, list_refusals(self._subject, key, self._first_index))
+        await self._request_all(None)  # the other keys may not have been asked for yet
+        starved = {key, *self._list_starved(self._unserved)}
+        unserved = [key for key in self._keys if key in starved]
+        return replace(self.leave_untried(), outcome=FAILED, unserved=unserved, evidence=evidence)
+
+    def leave_untried(self, problem: str = "") -> Obligation:
+        return Obligation(topic=EVERY_KEY, outcome=NOT_TRIED, nodes=(*self.nodes,), keys=self.progress, problem=problem)
+
+
+def list_refused_reads(
+    subject: Subject, replicas: ReplicaReads, nodes: Sequence[Node], keys: Sequence[Key]
+) -> list[OpenObligation]:
+    """Return the obligations of the nodes to read those of the keys that they have refused. The required come first.
+
+    A follower or a shard may refuse keys, unless it has served them before or gives an unusual error.
+    """
+    proofs = subject.successes.proofs
+    required: list[OpenObligation] = []
+    expected: list[OpenObligation] = []
+    for node in nodes:
+        errors = {key: replicas.find_errors(key)[node] for key in keys if node in replicas.find_errors(key)}
+        is_bound = node in subject.list_bound_nodes()
+        owed = proofs.select_owed_reads(node, list(errors), subject.cluster.system.max_keys) if is_bound else []
+        others = list(filterfalse(set(owed).__contains__, errors))
+        unusual = [key for key in others if not proofs.is_usual(errors[key])]
+        served = [key for key in others if proofs.has_served_key(node, key)]
+        if owed:
+            required.append(_RefusedReads(subject, replicas, node, owed))
+        if (unusual or served) and node in replicas.serving_nodes:
+            suspicious = list(dict.fromkeys([*unusual, *served]))
+            expected.append(_ExpectedReads(subject, replicas, node, suspicious, is_patient=bool(unusual)))
+    return [*required, *expected]
+
+
+class _RefusedReads(OpenObligation):
+    """The obligation of a node to read keys that it has refused once."""
+
+    def __init__(self, subject: Subject, replicas: ReplicaReads, node: Node, keys: Sequence[Key]) -> None:
+        super().__init__([node])
+        self._subject = subject
+        self._replicas = replicas
+        self._node = node
+        self._keys = deque(keys)
+        self._refusals: list[Refusal] = []
+
+    async def try_once(self, this: Try) -> bool:
+        thread = self._subject.clients.find_thread(self._node)
+        while self._keys:
+            if not await self._replicas.read(self._keys[0], thread):
+                self._refusals.append(Refusal(self._node, self._replicas.find_errors(self._keys[0])[self._node]))
+                return False
+            self._keys.popleft()
+            self._refusals.clear()
+            self.progress += 1
+        return True
+
+    async def conclude(self, has_failed: bool) -> Obligation | None:
+        if not has_failed:
+            return None  # `summarize_reads` counts the node's keys
+        evidence = gather_for_key(self._subject, self._keys[0], self._refusals)
+        return self._describe_failure(replace(self.leave_untried(), outcome=FAILED, evidence=evidence))
+
+    def _describe_failure(self, failure: Obligation) -> Obligation:
+        problem = f"{self._node} cannot read {name_key(self._subject, self._keys[0])}, although it read any key before"
+        return replace(failure, problem=problem, rule="a node no longer serves a key")
+
+    def leave_untried(self, problem: str = "") -> Obligation:
+        kind = self._subject.audited.read_kind or ""
+        return Obligation(topic=READS, outcome=NOT_TRIED, kind=kind, nodes=(self._node,), problem=problem)
+
+
+class _ExpectedReads(_RefusedReads):
+    """Keys that have moved away from a node look like keys that it has lost, so this failure is only a warning."""
+
+    def __init__(
+        self, subject: Subject, replicas: ReplicaReads, node: Node, keys: Sequence[Key], is_patient: bool
+    ) -> None:
+        super().__init__(subject, replicas, node, keys)
+        self.is_patient = is_patient
+
+    def _describe_failure(self, failure: Obligation) -> Obligation:
+        name = name_key(self._subject, self._keys[0])
+        problem = f"{self._node} did not read {name}, which is damage unless the key belongs to other nodes"
+        return replace(failure, problem=problem, advice=f"see {self._node}/node.log", if_failed="warning")
+
+
+def summarize_reads(subject: Subject, replicas: ReplicaReads, nodes: Sequence[Node]) -> list[Obligation]:
+    """Return for each of the nodes how many keys were read through it, and for how many there was no time."""
+    kind = subject.audited.read_kind or ""
+    answers = Counter(node for node, _, _ in replicas.list_answers())
+    obligations = []
+    for node in nodes:
+        read = Obligation(topic=READS, outcome=MET, kind=kind, nodes=(node,), keys=answers[node])
+        if left_out := replicas.list_left_out(node):
+            problem = f"there was no time to read {len(left_out)} of {len(replicas.keys)} keys through {node}"
+            read = replace(read, outcome=NOT_TRIED, problem=problem, advice="raise --recovery-timeout to read more")
+        if read.keys or left_out:
+            obligations.append(read)
+    return obligations
+
+
+def summarize_looks(subject: Subject, first_index: int) -> list[Obligation]:
+    """Do what `summarize_reads` does for a workload without reads, whose updates since that event show the keys."""
+    counts = summarize_audit(subject.test, subject.workload, subject.recorder.peek(first_index)).keys_by_node
+    return [Obligation(topic=READS, outcome=MET, nodes=(node,), keys=keys) for node, keys in counts.items() if keys]

@@ -1,0 +1,173 @@
+"""The loop that tries obligations until they are met, or until the deadline has passed.
+
+All obligations are first tried at once, and then in turn. After the deadline, each that is still open is tried alone
+for another second, so that the harness's own load cannot fail it.
+"""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import NamedTuple
+
+from splitbrain.harness.checks.obligations import FAILED, Obligation
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.attempts import Attempt
+from splitbrain.harness.run.recovery.clock import LAST_TRIES_S
+from splitbrain.harness.run.recovery.subject import Subject
+
+_LAST_PAUSE_S = 0.1
+_PATIENCE_GROWTH = 3
+
+
+class Try(NamedTuple):
+    """One try of an obligation: its `number` from 0, and how long it may wait for something that is on its way."""
+
+    number: int
+    patience_s: float
+    is_last: bool = False
+    """Whether the deadline has passed, and nothing else runs."""
+    must_stop: Callable[[], bool] = bool
+    """Tells a try that has had a refusal whether to leave the other nodes and keys to the last tries."""
+
+
+class OpenObligation(ABC):
+    """An obligation at these `nodes` that has no outcome yet."""
+
+    is_patient = True
+    """Whether it is retried until the deadline. If not, it only gets its last tries."""
+    progress = 0
+    """A number that grows whenever a part of the obligation is met."""
+
+    def __init__(self, nodes: Sequence[Node]) -> None:
+        self.nodes = nodes
+
+    @abstractmethod
+    async def try_once(self, this: Try) -> bool:
+        """Return whether nothing more needs to be tried."""
+
+    @abstractmethod
+    async def conclude(self, has_failed: bool) -> Obligation | None:
+        """Return the outcome, or None if it has turned out that nothing is owed."""
+
+    @abstractmethod
+    def leave_untried(self, problem: str = "") -> Obligation:
+        """Return the outcome for an obligation that does not get its last tries."""
+
+    def is_explained_by(self, failure: Obligation) -> bool:
+        """Return whether that failure makes the last tries of this obligation a waste of time."""
+        return failure.if_failed == "invalid"
+
+
+async def meet(
+    subject: Subject, attempt: Attempt, obligations: Sequence[OpenObligation], stop_s: float = math.inf
+) -> list[Obligation]:
+    """Return the outcomes, in the same order. Nothing is begun after the time `stop_s`, or after a node's exit."""
+    return await _Retries(subject, attempt, obligations, stop_s).run()
+
+
+class _Retries:
+    def __init__(
+        self, subject: Subject, attempt: Attempt, obligations: Sequence[OpenObligation], stop_s: float
+    ) -> None:
+        self._attempt = attempt
+        self._clock = attempt.clock
+        self._clients = subject.clients
+        self._operation_timeout_s = subject.test.operation_timeout_s
+        self._obligations = obligations
+        self._stop_s = stop_s
+        self._done: set[OpenObligation] = set()
+        self._tries = dict.fromkeys(obligations, 0)
+        self._failing_since_s: dict[OpenObligation, float] = {}
+
+    async def run(self) -> list[Obligation]:
+        await self._try_at_once()
+        await self._retry_until_deadline()
+        outcomes: list[Obligation] = []
+        for obligation in self._obligations:
+            failures = [outcome for outcome in outcomes if outcome.outcome == FAILED]
+            if outcome := await self._conclude(obligation, failures):
+                outcomes.append(outcome)
+        return outcomes
+
+    async def _try_at_once(self) -> None:
+        waiting = deque(self._obligations)
+
+        async def work(_: Node) -> None:
+            while waiting and self._clients.now_s() < self._stop_s and not self._must_judge():
+                await self._try(waiting.popleft())
+
+        await self._clients.on_all(self._attempt.present_nodes, work)
+
+    def _must_judge(self) -> bool:
+        """Return whether something has failed up to the deadline. Other work would now give it more time."""
+        return self._clock.is_overdue and not self._done.issuperset(self._failing_since_s)
+
+    async def _retry_until_deadline(self) -> None:
+        began_s = self._clients.now_s()
+        for number in count(1):
+            retried = [each for each in self._failing_since_s if each.is_patient and each not in self._done]
+            if not retried or self._clock.is_overdue or await self._attempt.is_interrupted():
+                return
+            await self._clients.back_off(began_s, limit_s=self._clock.remaining_s)
+            for node in dict.fromkeys(node for obligation in retried for node in obligation.nodes):
+                self._clients.prepare_try(node, number)
+            for obligation in retried:
+                if not self._clock.is_overdue:
+                    await self._try(obligation)
+
+    async def _conclude(self, obligation: OpenObligation, failures: Sequence[Obligation]) -> Obligation | None:
+        if obligation not in self._done:
+            if any(map(obligation.is_explained_by, failures)):
+                return obligation.leave_untried()
+            if not self._tries[obligation] and self._clients.now_s() >= self._stop_s:
+                return obligation.leave_untried("there was no time to update the whole sample of old keys")
+            if not await self._try_alone(obligation):
+                return obligation.leave_untried()
+        return await obligation.conclude(has_failed=obligation not in self._done)
+
+    async def _try_alone(self, obligation: OpenObligation) -> bool:
+        """Give the obligation its last tries. Return False if a node's exit has interrupted them."""
+        clients = self._clients
+        began_s = clients.now_s()
+        for number in count():
+            if await self._attempt.is_interrupted():
+                return False
+            if self._tries[obligation]:
+                for node in obligation.nodes:
+                    clients.prepare_try(node, number + 1)  # the first try has a new client
+            progress = obligation.progress
+            if await self._try(obligation, is_last=True):
+                break
+            if obligation.progress > progress:
+                began_s = self._failing_since_s[obligation] = clients.now_s()
+            elif clients.now_s() >= self._find_end_s(obligation, began_s):
+                break
+            await self._attempt.pause(_LAST_PAUSE_S)
+        return True
+
+    def _find_end_s(self, obligation: OpenObligation, began_s: float) -> float:
+        deadline_s = self._clock.find_deadline_s(self._failing_since_s[obligation]) if obligation.is_patient else 0
+        return max(began_s, deadline_s) + LAST_TRIES_S
+
+    async def _try(self, obligation: OpenObligation, is_last: bool = False) -> bool:
+        began_s = self._clients.now_s()
+        number = self._tries[obligation]
+        self._tries[obligation] += 1
+        is_before_deadline = not self._clock.is_overdue
+        patience_s = self._choose_patience_s(number, is_last)
+        this = Try(number, patience_s, is_last, must_stop=lambda: is_before_deadline and self._clock.is_overdue)
+        if await obligation.try_once(this):
+            self._done.add(obligation)
+        else:
+            self._failing_since_s.setdefault(obligation, began_s)
+        return obligation in self._done
+
+    def _choose_patience_s(self, number: int, is_last: bool) -> float:
+        """Return how long a try may wait for a delivery. The first tries are short, since a stream may be broken."""
+        grown_s: float = self._operation_timeout_s * _PATIENCE_GROWTH ** min(number, _PATIENCE_GROWTH)
+        limit_s = self._clock.allowance_s if is_last else self._clock.remaining_s
+        return max(self._operation_timeout_s, min(grown_s, limit_s))

@@ -1,0 +1,177 @@
+"""The obligations that keys accept updates at some node: new keys, and a sample of the old keys.
+
+Every topology serves each key somewhere, so these obligations need no proof about any node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.obligations import FAILED, MET, NEW_KEY, NOT_TRIED, OLD_KEY, Obligation
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_key, name_key
+from splitbrain.harness.run.recovery.kinds import choose_rule
+from splitbrain.harness.run.recovery.probes import Probes
+from splitbrain.harness.run.recovery.retries import OpenObligation, Try
+
+_NEW_KEYS = 12
+_OLD_KEYS = 16
+"""A sample misses damage to a third of the keys with a chance of 0.2 %, and damage to a tenth with 19 %."""
+_KEYS_WITH_STREAMS = 3
+
+_MIN_KEYS_TO_SPARE_ONE = 6
+_MAX_DELETED_KEYS = 8
+"""How many keys are deleted to make room for a new key. Each shard may have its own quota."""
+
+_QUOTA_ADVICE = "if the system has a quota of keys, set `max_keys` in the adapter"
+
+
+def _list_served_kinds(probes: Probes) -> list[str]:
+    """Return the kinds of update that have worked. There are none for a workload without keys."""
+    if not probes.subject.audited.has_independent_keys:
+        return []
+    return [kind for kind in probes.list_update_kinds() if kind in probes.subject.successes.kinds]
+
+
+def list_new_keys(probes: Probes) -> list[OpenObligation]:
+    kinds = _list_served_kinds(probes)[:1]
+    keys = probes.create_keys(_KEYS_WITH_STREAMS if probes.has_streams else _NEW_KEYS) if kinds else []
+    return [_OnKey(probes, NEW_KEY, key, kinds) for key in keys]
+
+
+def list_first_old_key(probes: Probes, stored: Sequence[Key]) -> list[OpenObligation]:
+    """Return the obligation of one of the `stored` keys, which can be tried before all other keys have been read.
+
+    It is not among the newest keys, which faults harm, nor among the oldest keys, which compaction harms.
+    """
+    kinds = _list_served_kinds(probes)[:1]
+    if not kinds or len(stored) < _MIN_KEYS_TO_SPARE_ONE:
+        return []
+    return [_OnKey(probes, OLD_KEY, stored[len(stored) // 3], kinds)]
+
+
+def list_old_keys(probes: Probes, stored: Sequence[Key], new: Sequence[Key]) -> list[OpenObligation]:
+    """Return the obligations of a sample that is spread over the `stored` keys, and topped up with the `new` keys."""
+    kinds = _list_served_kinds(probes)
+    wanted = (_KEYS_WITH_STREAMS if probes.has_streams else _OLD_KEYS) if kinds else 0
+    size = min(wanted, len(stored))
+    random = Random(f"{probes.subject.test.seed}/sample/{probes.first_index}")
+    parts = (stored[number * len(stored) // size : (number + 1) * len(stored) // size] for number in range(size))
+    sample = [*map(random.choice, parts), *new][:wanted]
+    # Only a key's first update meets the data from before the faults, so each kind has its turn to be the first.
+    orders = [[*kinds[first:], *kinds[:first]] for first in range(len(kinds))]
+    return [_OnKey(probes, OLD_KEY, key, orders[number % len(orders)]) for number, key in enumerate(sample)]
+
+
+class _OnKey(OpenObligation):
+    """The obligation that some node accepts each of these kinds of update of the key, in order."""
+
+    def __init__(self, probes: Probes, topic: str, key: Key, kinds: Sequence[str]) -> None:
+        super().__init__(probes.nodes)
+        self._probes = probes
+        self._subject = probes.subject
+        self._topic = topic
+        self._key = key
+        self._kinds = kinds
+        self._servers: dict[Node, None] = {}
+        self._refusals: list[Refusal] = []
+        self._is_refused = False
+
+    @property
+    def _kind(self) -> str:
+        return self._kinds[self.progress]
+
+    async def try_once(self, this: Try) -> bool:
+        while self.progress < len(self._kinds):
+            if not await self._try_kind(this):
+                return False
+            self.progress += 1
+            self._refusals.clear()
+            self._is_refused = False
+        return True
+
+    async def _try_kind(self, this: Try) -> bool:
+        for node in dict.fromkeys([*self._servers, *self._order_nodes()]):
+            refusal = await self._probes.probe(self._kind, self._key, node, this)
+            if refusal is None:
+                self._servers[node] = None
+                return True
+            self._refusals.append(refusal)
+            self._is_refused |= this.is_last and not refusal.prepares
+            if this.must_stop():
+                break
+        return False
+
+    def _order_nodes(self) -> list[Node]:
+        """Begin with the node that has served the kind least recently in this audit, so that nodes share the work."""
+        serving = reversed(self._probes.list_succeeded(self._kind))
+        return [*(node for node in serving if node in self.nodes), *self._probes.rank_nodes(self._kind)]
+
+    def is_explained_by(self, failure: Obligation) -> bool:
+        return super().is_explained_by(failure) or failure.topic == self._topic == NEW_KEY
+
+    async def conclude(self, has_failed: bool) -> Obligation | None:
+        if not has_failed:
+            return Obligation(topic=self._topic, outcome=MET, nodes=tuple(sorted(self._servers)), keys=1)
+        name = name_key(self._subject, self._key)
+        if not self._is_refused:
+            return self.leave_untried(f"{self._kind} was not tried on {name}, since the key could not be prepared")
+        evidence = gather_for_key(self._subject, self._key, self._refusals)
+        failure = replace(self.leave_untried(), outcome=FAILED, rule=self._choose_rule(), evidence=evidence)
+        if self._topic == NEW_KEY:
+            return await self._explain_new_key(failure)
+        is_deleted = self._subject.audited.key_delete_kind in self._kinds[: self.progress]
+        problem = f"no node accepts {self._kind} on {name}{' after its delete' if is_deleted else ' any more'}"
+        return replace(failure, problem=problem, advice=_QUOTA_ADVICE if is_deleted else "")
+
+    def leave_untried(self, problem: str = "") -> Obligation:
+        return Obligation(topic=self._topic, outcome=NOT_TRIED, kind=self._kind, nodes=(*self.nodes,), problem=problem)
+
+    def _choose_rule(self) -> str:
+        """Keep the rules that baselines know, for a store that creates no key, and for a node that accepts no key."""
+        kind = self._kind
+        probes = self._probes
+        if self._topic == NEW_KEY and not probes.has_created_key:
+            return f"{kind} no longer succeeds"
+        has_idle_node = kind in self._subject.successes.shared_kinds and {*self.nodes} - {*probes.list_succeeded(kind)}
+        return choose_rule(probes, kind) if has_idle_node else f"{kind} no longer succeeds on a key"
+
+    async def _explain_new_key(self, failure: Obligation) -> Obligation:
+        problem = f"no node accepts {self._kind} on the new {name_key(self._subject, self._key)}"
+        if not await self._has_quota():
+            return replace(failure, problem=problem, advice=_QUOTA_ADVICE)
+        problem += ", but a deleted key can be written again, so a quota seems to be used up"
+        return replace(failure, problem=problem, advice="set `max_keys` in the adapter", if_failed="warning")
+
+    async def _has_quota(self) -> bool:
+        """Return whether a delete makes room for the key. If no new key is accepted, room for itself is enough."""
+        workload = self._subject.audited
+        delete_kind = workload.key_delete_kind
+        if delete_kind is None or delete_kind not in self._subject.successes.kinds:
+            return False
+        has_created_key = self._probes.has_created_key
+        stored = workload.list_stored_keys(self._subject.recorder.peek())
+        for old_key in stored[::-1][:_MAX_DELETED_KEYS]:
+            if not await self._succeeds_soon(delete_kind, old_key):
+                continue
+            if await self._succeeds_soon(self._kind, self._key):
+                return True
+            if await self._succeeds_soon(self._kind, old_key) and not has_created_key:
+                return True
+        return False
+
+    async def _succeeds_soon(self, kind: str, key: Key) -> bool:
+        """Ask every node twice, since a rate limit may refuse once."""
+        clients = self._subject.clients
+        began_s = clients.now_s()
+        for number in range(2):
+            this = Try(number, self._subject.test.operation_timeout_s, is_last=True)
+            for node in self._probes.rank_nodes(kind):
+                if await self._probes.probe(kind, key, node, this) is None:
+                    return True
+            await clients.back_off(began_s - 1)
+        return False
