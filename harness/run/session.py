@@ -94,6 +94,8 @@ class Session:
         """The workload's current parameters: concurrency, node count, rate, first key and writers."""
         test = self.test
         pace = Pace(test.concurrency, len(test.nodes), test.rate, self.keys.first_key, test.writers)
+        if self.audited_workload is not None and test.behaviour.follows_acceptance:
+            pace = replace(pace, is_update=self.workload.is_update)
         if self.audited_workload is not None and test.behaviour.retires_keys:
             return replace(pace, disruptions=self.cluster.ledger)
         return pace

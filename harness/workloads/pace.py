@@ -9,6 +9,7 @@ import msgspec
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.generator import Generator, Limit, PerKey, Stagger, clients
+from splitbrain.harness.workloads.acceptance import FollowAcceptance
 
 OPERATIONS_PER_KEY = 200
 MIN_WRITERS = 3
@@ -60,6 +61,8 @@ class Pace(msgspec.Struct, frozen=True):
     """For built-in workloads: tells when to retire keys, if the test does that."""
     updates_once: bool = False
     """For built-in workloads: whether keys are retired after their first update, even while nothing is disrupted."""
+    is_update: Callable[[Event], bool] | None = None
+    """For built-in workloads: recognizes updates, if writers are to compete at the nodes that accept updates."""
 
     @property
     def retires_keys(self) -> bool:
@@ -101,6 +104,10 @@ class Pace(msgspec.Struct, frozen=True):
         """Return a generator that issues the operations of `generator` on the client threads, at this pace's rate."""
         return clients(Stagger(self.gap_s, generator, together=_SIMULTANEOUS_SHARE if self.writers else 0.0))
 
+    def competing(self, generator: Generator) -> Generator:
+        """Return the operations of threads that share a key, with more updates where only some nodes accept them."""
+        return generator if self.is_update is None else FollowAcceptance(generator, self.nodes, self.is_update)
+
     def per_key(self, generator: Callable[[int], Generator]) -> Generator:
         """Return an endless generator of operations on many keys, at this rate.
 
@@ -113,6 +120,6 @@ class Pace(msgspec.Struct, frozen=True):
         """Return the operations of `per_key`, without a limit on their rate."""
 
         def of_key(number: int) -> Generator:
-            return Limit(OPERATIONS_PER_KEY, generator(self.first_key + number))
+            return Limit(OPERATIONS_PER_KEY, self.competing(generator(self.first_key + number)))
 
         return PerKey(self.group, of_key)

@@ -82,7 +82,7 @@ def spread_over_keys(pace: Pace, use: KeyUse, numbers: Iterator[int]) -> Generat
     assert pace.disruptions is not None
     threads = tuple(range(pace.workers))
     groups = tuple(threads[start : start + pace.group] for start in range(0, pace.workers, pace.group))
-    generators = tuple(_GroupKeys(use, numbers, pace.disruptions, pace.updates_once) for _ in groups)
+    generators = tuple(pace.competing(_GroupKeys(use, numbers, pace.disruptions, pace.updates_once)) for _ in groups)
     return Divided(groups, generators)
 
 

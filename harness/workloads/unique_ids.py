@@ -31,7 +31,7 @@ class UniqueIds(ObjectWorkload, Auditable):
         return "generate", None
 
     def generator(self, pace: Pace) -> Generator:
-        return pace.staggered(RandomOperations(None, self.choose))
+        return pace.staggered(pace.competing(RandomOperations(None, self.choose)))
 
     async def run_probe(self, probe: Probe) -> None:
         await probe.perform(Template("generate"))

@@ -154,7 +154,7 @@ class _Traffic(Struct, frozen=True):
         if "watch" not in self.workload.calls:
             return False
         if self.watchers:
-            return thread in range(self.watchers)
+            return context.threads.index(thread) < self.watchers
         return context.random.random() < 1 / 2  # without watchers, each thread has both jobs
 
     def _write_or_scan(self, context: Context, thread: Thread) -> Event:
@@ -336,7 +336,8 @@ class Watch(Auditable):
             return retire_keys(pace, use)
         if pace.disruptions is not None and "scan" in self.calls:
             names = _Names(tuple(_NAMES[1:]), pace.disruptions, pace.disruptions.change_count)
-        return pace.staggered(_Traffic(self, self._count_watchers(pace), Streams(pace.first_key), names))
+        traffic = _Traffic(self, self._count_watchers(pace), Streams(pace.first_key), names)
+        return pace.staggered(pace.competing(traffic))
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
         if pace.retires_keys and "watch" not in self.calls:  # a put could hide a loss, and no stream waits for one
