@@ -48,7 +48,7 @@ def summarize_obligations(test: Test, obligations: Iterable[Obligation]) -> Audi
             keys = max(keys, obligation.keys)
         if obligation.topic == READS and obligation.keys:
             keys_by_node |= dict.fromkeys(obligation.nodes, obligation.keys)
-        if obligation.kind and (obligation.outcome == MET or obligation.keys):
+        if obligation.kind and obligation.topic != LEADER and (obligation.outcome == MET or obligation.keys):
             successes[obligation.kind].update(obligation.nodes)
     return Audit(keys, keys_by_node, _sort_successes(test, successes))
 

@@ -42,6 +42,8 @@ LEADER: Final = "leader"
 RESTART: Final = "restart"
 """All nodes are restarted before the keys are read again, so that the answers come from their disks."""
 
+MORE_TIME_ADVICE: Final = "raise --recovery-timeout to read more"
+
 
 class Evidence(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Where an obligation has failed: a key with its last acknowledged update, and a node with its typical error."""

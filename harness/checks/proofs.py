@@ -151,21 +151,21 @@ class Proofs:
     def has_served_key(self, node: Node, key: Key) -> bool:
         return any(cell.node == node and key in keys for cell, keys in self._served.items())
 
-    def select_owed_reads(self, node: Node, keys: Sequence[Key], max_keys: int | None) -> list[Key]:
-        """Return those of the keys that the node must read. There are none unless it has shown that it has all keys.
-
-        Even then, a key above all that it has read might begin another node's range.
-        """
+    def reads_any_key(self, node: Node, max_keys: int | None) -> bool:
+        """Return whether the node has shown that it has all keys, and not only the keys of some shards."""
         read_kind = self._workload.read_kind
-        read = self._calmly_read[node]
         if read_kind is None or not self.is_replica(read_kind, node) or self._calmly_refused[node]:
+            return False
+        needed = READ_KEYS_PER_NODE * len(self._nodes) if self._workload.has_independent_keys else 0
+        return len(self._calmly_read[node]) >= min(needed, max_keys or needed)
+
+    def select_owed_reads(self, node: Node, keys: Sequence[Key], max_keys: int | None) -> list[Key]:
+        """Return those of the keys that the node must read. A key above all that it has read may be another node's."""
+        if not self.reads_any_key(node, max_keys):
             return []
         if not self._workload.has_independent_keys:
             return list(keys)
-        needed = READ_KEYS_PER_NODE * len(self._nodes)
-        if len(read) < min(needed, max_keys or needed):
-            return []
-        highest = max((key for key in read if isinstance(key, int)), default=-1)
+        highest = max((key for key in self._calmly_read[node] if isinstance(key, int)), default=-1)
         return [key for key in keys if (isinstance(key, int) and key <= highest) or self.has_served_key(node, key)]
 
     def is_usual(self, error: object) -> bool:

@@ -67,9 +67,18 @@ async def read_if_needed(subject: Subject, attempt: Attempt, replicas: ReplicaRe
     failed = await _complete_final_reads(subject, replicas, first_index)
     if not failed:
         return Findings()
-    required = subject.cluster.list_required() if subject.successes.is_replicated else []
+    required = _list_full_replicas(subject)
     findings = Findings(without_final_reads=tuple(node for node in failed if node in required))
     return findings + report_unconfirmed(f"some final reads failed at {', '.join(failed)}")
+
+
+def _list_full_replicas(subject: Subject) -> list[Node]:
+    """Return the nodes that must answer the final reads of every key."""
+    successes = subject.successes
+    if not subject.test.behaviour.has_obligations:
+        return list(subject.cluster.list_required()) if successes.is_replicated else []
+    max_keys = subject.cluster.system.max_keys
+    return [node for node in subject.list_bound_nodes() if successes.proofs.reads_any_key(node, max_keys)]
 
 
 async def _wait_for_agreement(subject: Subject, attempt: Attempt, replicas: ReplicaReads) -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.audit import summarize_audit
-from splitbrain.harness.checks.obligations import EVERY_KEY, FAILED, MET, NOT_TRIED, READS, Obligation
+from splitbrain.harness.checks.obligations import EVERY_KEY, FAILED, MET, MORE_TIME_ADVICE, NOT_TRIED, READS, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_key, list_refusals, name_key
@@ -179,7 +179,7 @@ def summarize_reads(subject: Subject, replicas: ReplicaReads, nodes: Sequence[No
         read = Obligation(topic=READS, outcome=MET, kind=kind, nodes=(node,), keys=answers[node])
         if left_out := replicas.list_left_out(node):
             problem = f"there was no time to read {len(left_out)} of {len(replicas.keys)} keys through {node}"
-            read = replace(read, outcome=NOT_TRIED, problem=problem, advice="raise --recovery-timeout to read more")
+            read = replace(read, outcome=NOT_TRIED, problem=problem, advice=MORE_TIME_ADVICE)
         if read.keys or left_out:
             obligations.append(read)
     return obligations

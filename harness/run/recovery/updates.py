@@ -12,7 +12,8 @@ from functools import partial
 from itertools import count
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.findings import Findings, report_unconfirmed
+from splitbrain.harness.checks.findings import Findings, report_obligations, report_unconfirmed
+from splitbrain.harness.checks.obligations import MORE_TIME_ADVICE, NOT_TRIED, READS, Obligation
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.operations.clients import NodeClients
@@ -96,7 +97,14 @@ async def read_by_updating(subject: Subject, attempt: Attempt, nodes: Sequence[N
         updated_keys=frozenset(updated.intersection(subject.audited.preloaded_keys)),
         left_out=frozenset(remaining if clients.now_s() >= timer.deadline_s else ()),
     )
-    return findings + _report_skipped_nodes(subject, nodes, working) if keys else findings
+    skipped = _describe_skipped_nodes(subject, nodes, working) if keys else None
+    if not subject.test.behaviour.has_obligations:
+        return findings + report_unconfirmed(skipped) if skipped else findings
+    untried = [Obligation(topic=READS, outcome=NOT_TRIED, problem=skipped)] if skipped else []
+    if findings.left_out:
+        problem = f"there was no time to read {len(findings.left_out)} of {len(keys)} keys through every node"
+        untried.append(Obligation(topic=READS, outcome=NOT_TRIED, problem=problem, advice=MORE_TIME_ADVICE))
+    return findings + report_obligations(untried)
 
 
 def _list_recent_keys(subject: Subject, since_ns: int) -> set[int]:
@@ -107,13 +115,20 @@ def _list_recent_keys(subject: Subject, since_ns: int) -> set[int]:
     return {event.key for event in recent if isinstance(event.key, int) and workload.shows_success(event)}
 
 
-def _report_skipped_nodes(subject: Subject, answering: Sequence[Node], working: Sequence[Node]) -> Findings:
-    # If only the leader serves, its followers have no copies that a client could see.
-    expected = subject.test.client_nodes if subject.successes.shared_kinds else answering
-    skipped = ", ".join(sorted(node for node in expected if node not in working))
+def _describe_skipped_nodes(subject: Subject, answering: Sequence[Node], working: Sequence[Node]) -> str | None:
+    skipped = ", ".join(sorted({*answering, *_list_replicas(subject)}.difference(working)))
     if not skipped:
-        return Findings()
-    return report_unconfirmed(f"because of errors, not every {subject.workload.unit} was looked at through {skipped}")
+        return None
+    return f"because of errors, not every {subject.workload.unit} was looked at through {skipped}"
+
+
+def _list_replicas(subject: Subject) -> Sequence[Node]:
+    """If only the leader serves, its followers have no copies that a client could see."""
+    successes = subject.successes
+    if not subject.test.behaviour.has_obligations:
+        return subject.test.client_nodes if successes.shared_kinds else ()
+    bound = subject.list_bound_nodes()
+    return [node for node in bound if any(successes.proofs.is_replica(kind, node) for kind in successes.kinds)]
 
 
 def _list_turns(clients: NodeClients, key: int, nodes: Sequence[Node], lane: int) -> list[Turn]:

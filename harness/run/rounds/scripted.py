@@ -90,7 +90,7 @@ class ScriptedRounds(RoundSource):
             self._player = create_player(session, self._scripts, actors.nemesis, actors.faults)
         script = await self._choose_script()
         self._is_early_crash = awaits_first_update(script.steps) and not observations.rounds
-        if self._has_deferred_probes():
+        if self._has_deferred_probes() or self._follows_audit():
             await probe_undisturbed_cluster(session, actors)
 
         operations = session.workload.generator(self._choose_pace())
@@ -104,6 +104,11 @@ class ScriptedRounds(RoundSource):
     def _has_deferred_probes(self) -> bool:
         """Return whether the round begins with the probes that other tests run before their first round."""
         return self._session.test.tests_first_start and not self._is_early_crash
+
+    def _follows_audit(self) -> bool:
+        """Return whether the cluster is undisturbed again, so that a node that has joined late can prove itself."""
+        test = self._session.test
+        return test.behaviour.has_obligations and bool(self._session.observations.rounds) and not test.lasting
 
     def _choose_pace(self) -> Pace:
         session = self._session
