@@ -19,7 +19,7 @@ import gc
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Awaitable, Callable, Generator, Iterable
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from functools import cached_property
@@ -406,7 +406,7 @@ class ClientLoops:
         self._calls: Counter[str] = Counter()
         self._blocked: dict[str, list[float]] = {}
         self._stuck: set[str] = set()
-        self._closing: set[Future[Any]] = set()
+        self._closing: dict[Future[Any], None] = {}
         self._must_share = False
         self.wake_queue = WakeQueue()
         """Wakes the threads of all clients, and then the loop that waits for their replies."""
@@ -465,8 +465,8 @@ class ClientLoops:
                 loop.submit(lambda: result).result()
 
         future = thread.submit(close_and_wait)
-        self._closing.add(future)
-        future.add_done_callback(lambda _: self._closing.discard(future))
+        self._closing[future] = None
+        future.add_done_callback(lambda _: self._closing.pop(future, None))
         future.add_done_callback(lambda _: self.end(loop))
 
     def end(self, loop: ClientLoop) -> None:
@@ -474,11 +474,22 @@ class ClientLoops:
         if loop is not self._shared:
             loop.end()
 
-    async def finish(self, limit_s: float) -> None:
-        """Wait up to `limit_s` for all clients to close, then stop the shared loop and restore the GC threshold."""
+    async def finish(self, limit_s: float, in_order: bool = False) -> None:
+        """Wait up to `limit_s` for all clients to close, then stop the shared loop and restore the GC threshold.
+
+        `in_order` waits for one client at a time, which changes the digest of a simulated program.
+        """
         waiting = ClientThread()
         closing = list(self._closing)
-        await asyncio.wrap_future(waiting.submit(lambda: wait(closing, limit_s)))
+        wait_for_all = _wait_in_order if in_order else wait
+        await asyncio.wrap_future(waiting.submit(lambda: wait_for_all(closing, limit_s)))
         waiting.end()
         self._shared.end()
         gc.set_threshold(*self._thresholds)
+
+
+def _wait_in_order(futures: Iterable[Future[Any]], limit_s: float) -> None:
+    """Wait up to `limit_s` for all futures. Given several, `wait` would lock them in the order of their addresses."""
+    deadline_s = time.monotonic() + limit_s
+    for future in futures:
+        wait([future], max(deadline_s - time.monotonic(), 0))

@@ -25,7 +25,7 @@ from splitbrain.harness.run.operations.data import list_data_warnings
 from splitbrain.harness.run.operations.driver import Worker
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.program import find_programs
-from splitbrain.harness.systems.run_state import finish_clients
+from splitbrain.harness.systems.run_state import finish_clients, finish_clients_in_order
 
 
 async def start_nodes(session: Session) -> None:
@@ -96,7 +96,8 @@ async def collect_observations(session: Session, workers: Sequence[Worker]) -> N
     for worker in workers:  # before teardown, since a client may contact its node when it closes
         worker.close()
     system = session.system
-    observations.blocking = await environment.call_adapter(finish_clients, system, system.close_timeout_s)
+    finish = finish_clients_in_order if session.test.behaviour.closes_clients_in_order else finish_clients
+    observations.blocking = await environment.call_adapter(finish, system, system.close_timeout_s)
 
 
 async def collect_exits(session: Session) -> None:

@@ -1,7 +1,9 @@
 """Variants of `ailing_store` that mishandle single keys. The defects are in the clients, which share one process."""
 
 import time
+from concurrent.futures import Future
 from functools import partial, partialmethod
+from random import Random
 
 import ailing_server
 import ailing_store
@@ -55,6 +57,20 @@ class Full(Store):
         if method == "write" and key > LAST_KEY:
             raise ailing_server.RefusedError("the quota is used up")
         return send(method, key, *arguments)
+
+
+class ScattersItsHeap(Store):
+    """Correct, but leaves holes in the heap, so that later futures have their addresses in another order."""
+
+    def __init__(self, **keywords):
+        super().__init__(**keywords)
+        self._kept = []
+
+    def client(self, node, nodes):
+        futures = [Future() for _ in range(500)]
+        Random(0).shuffle(futures)
+        self._kept += futures[:100]
+        return super().client(node, nodes)
 
 
 class Eventual(Store):
