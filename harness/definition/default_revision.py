@@ -39,6 +39,8 @@ def select_revision(test: Test, source: SeedSource = SeedSource.COMMAND, *, clie
     if source is not SeedSource.PINNED or test.environment != "sim":
         return LATEST
 
+    if _declares_recovery_rules(test):
+        return find_first_revision(lambda behaviour: behaviour.has_obligations)
     # Earlier releases exported tests with only a seed, which finds its bug only in the same main phase.
     if _postdates_bare_seeds(test, client_deletes):
         return find_first_revision(lambda behaviour: behaviour.varies_data)
@@ -49,8 +51,17 @@ def _keeps_first_history(test: Test) -> bool:
     """Return whether known bugs are pinned to the seeds of such tests, which therefore keep their first definition."""
     if test.preload:
         return False
+    if test.operations is not None:
+        return True
     has_built_in_nodes = test.environment == "sim" and not test.simulates_programs
-    return test.operations is not None or (has_built_in_nodes and not test.explore)
+    return has_built_in_nodes and not test.explore and not _declares_recovery_rules(test)
+
+
+def _declares_recovery_rules(test: Test) -> bool:
+    """Return whether the user's adapter sets an attribute that only an audit with obligations respects."""
+    system = test.system_class
+    own = list_own_attributes(system)
+    return any(name in own and getattr(system, name) for name in ("max_keys", "may_rejoin_as_standby"))
 
 
 def _postdates_bare_seeds(test: Test, client_deletes: bool) -> bool:

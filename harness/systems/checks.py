@@ -86,6 +86,16 @@ def validate_data_attributes(system: str, max_value_bytes: object, can_delete: o
         raise UsageError(f"--system {system}: can_delete must be True or False, not {short(repr(can_delete))}")
 
 
+def validate_recovery_attributes(system: str, max_keys: object, may_rejoin_as_standby: object) -> None:
+    """Raise `UsageError` for a wrong value. That of a property is validated once there is an instance."""
+    is_count = type(max_keys) is int and max_keys > 0
+    if not (is_count or max_keys is None or isinstance(max_keys, property)):
+        raise UsageError(f"--system {system}: max_keys must be a positive integer, not {short(repr(max_keys))}")
+    if not isinstance(may_rejoin_as_standby, bool | property):
+        given = short(repr(may_rejoin_as_standby))
+        raise UsageError(f"--system {system}: may_rejoin_as_standby must be True or False, not {given}")
+
+
 def accepts_arguments(cls: type, method: str, count: int) -> bool:
     """Return whether an instance of the class can call the method with this many positional arguments."""
     import inspect

@@ -8,7 +8,7 @@ from pathlib import Path
 from splitbrain.harness.clients.base import ClientCommand, split_command
 from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.checks import accepts_arguments, validate_data_attributes
+from splitbrain.harness.systems.checks import accepts_arguments, validate_data_attributes, validate_recovery_attributes
 
 MEMBER_METHODS = ADD, REMOVE = ("add_member", "remove_member")
 
@@ -74,6 +74,12 @@ def find_max_value_bytes(system: System) -> int | None:
     if has_own_client and "max_value_bytes" not in own_names:
         return None  # a built-in adapter speaks only for its own client
     return system.max_value_bytes
+
+
+def find_max_keys(system: System) -> int | None:
+    """Return how many keys a run may use, or None if there is no limit. Raises `UsageError`."""
+    validate_recovery_attributes(system.name, system.max_keys, system.may_rejoin_as_standby)
+    return system.max_keys
 
 
 def list_own_attributes(system: type[System]) -> set[str]:

@@ -74,6 +74,12 @@ def test_the_section_sets_the_attributes_of_an_adapter(tmp_path):
 
 
 @pytest.mark.integration
+def test_the_section_declares_a_quota_and_standbys(tmp_path):
+    system = load(tmp_path, max_keys=20, may_rejoin_as_standby=True)
+    assert (system.max_keys, system.may_rejoin_as_standby) == (20, True)
+
+
+@pytest.mark.integration
 def test_an_adapter_overrides_the_section(tmp_path):
     write_project(tmp_path, SERVICES, SECTION)
     body = "compose, port = 'compose.yml', 1\n    def client(self, node, nodes): ..."
@@ -116,6 +122,9 @@ def test_of_inactive_profiles_only_the_named_services_run(tmp_path):
         ({"workloads": ["registers"]}, "registers"),
         ({"data": ["relative"]}, "data"),
         ({"startup_timeout_s": -1}, "startup_timeout_s"),
+        ({"max_keys": 0}, "max_keys"),
+        ({"max_keys": "many"}, "max_keys"),
+        ({"may_rejoin_as_standby": "maybe"}, "may_rejoin_as_standby"),
     ],
 )
 def test_a_mistake_in_the_section_is_named_in_one_line(tmp_path, section, named):
