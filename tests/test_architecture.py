@@ -490,7 +490,7 @@ def test_code_asks_for_a_behaviour_and_never_for_a_revision():
         # Advice.
         *("definition/profiles.py:find_obstacle", "pytest_plugin.py:_advise_on_revision"),
         *("run/preload.py:preload_keys", "run/operations/data.py:list_data_warnings"),
-        "run/operations/data.py:_advise_on_revision",
+        *("run/operations/data.py:_advise_on_revision", "run/operations/data.py:list_ignored_attributes"),
     }
 
 

@@ -21,7 +21,7 @@ from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.faults.process import require_known_role
 from splitbrain.harness.run import monitors
 from splitbrain.harness.run.files.crashes import keep_crashes
-from splitbrain.harness.run.operations.data import list_data_warnings
+from splitbrain.harness.run.operations.data import list_data_warnings, list_ignored_attributes
 from splitbrain.harness.run.operations.driver import Worker
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.program import find_programs
@@ -83,7 +83,9 @@ async def collect_observations(session: Session, workers: Sequence[Worker]) -> N
     if environment.points is not None:
         observations.points = await environment.points.count(session.test.nodes)
     observations.unused = await environment.find_unused()
-    for topic, warning in list_data_warnings(session.test, session.system, session.workload).items():
+    warnings = list_data_warnings(session.test, session.system, session.workload)
+    warnings |= list_ignored_attributes(session.test, session.system, session.workload, session.recorder.peek)
+    for topic, warning in warnings.items():
         environment.warnings.add(topic, warning)
 
     session.record_untested(NEMESIS_CHECK, await environment.describe_stray_data())

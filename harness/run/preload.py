@@ -7,12 +7,13 @@ of a sample after each round (`run.operations.sample`), and the reads of every k
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 from itertools import count
 from random import Random
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import Key
+from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.checks.coverage import describe_last_error
 from splitbrain.harness.checks.observations import Preload
 from splitbrain.harness.definition.revisions import find_first_revision
@@ -20,6 +21,7 @@ from splitbrain.harness.definition.test import MAX_DRAWN_KEYS
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.run.actors import Actors, create_subject
 from splitbrain.harness.run.operations.clients import NodeClients
+from splitbrain.harness.run.operations.quota import KeyQuota
 from splitbrain.harness.run.operations.sample import PreloadedKeys
 from splitbrain.harness.run.recovery.exits import start_after_expected_exits
 from splitbrain.harness.run.session import Session
@@ -51,6 +53,8 @@ async def preload_keys(session: Session, actors: Actors) -> None:
     if test.tests_first_start:
         warnings.add("preload", "no keys were preloaded, because this run tests the first start of an empty cluster")
         return
+    if session.keys.quota is not None and not session.keys.quota.reserved:
+        return  # the profile has drawn a preload, but the workload needs all of the few keys
 
     workload = session.audited_workload
     if workload is None or not test.behaviour.preloads:  # a stored test may have been edited
@@ -84,11 +88,65 @@ async def preload_keys(session: Session, actors: Actors) -> None:
         save_keeping_time(session.directory.definition, replace(test, preload=written))
 
 
-class _Writer:
-    """The writer of a preload. Clients update fresh keys at full speed, until enough are acknowledged or they stall.
+class _Keys:
+    """The keys of a preload, which are the `numbers`.
 
     A key whose update has failed is not tried again: a second update could hide what became of the first.
     """
+
+    def __init__(self, numbers: Iterator[int]) -> None:
+        self._numbers = numbers
+
+    def take(self) -> tuple[int, int]:
+        """Return the key for the next update, and a value that no update has had."""
+        number = next(self._numbers)
+        return self._choose_key(number), find_first_value(number) + 1
+
+    def note_failure(self, key: int, completion: Event) -> None:
+        """Note that the key's update was not acknowledged."""
+
+    def _choose_key(self, number: int) -> int:
+        return number
+
+
+class _LimitedKeys(_Keys):
+    """The keys of a preload within a quota. Failed keys are tried again, or the refusals of followers would use it up.
+
+    After an indeterminate update that is the last resort: up to `extra_count` more keys are taken first.
+    """
+
+    def __init__(self, numbers: Iterator[int], quota: KeyQuota, count: int, extra_count: int, random: Random) -> None:
+        super().__init__(numbers)
+        self._quota = quota
+        self._untried_count = count
+        self._extra_count = extra_count
+        self._random = random
+        self._refused: list[int] = []
+        self._doubtful: list[int] = []
+        self._ever_doubtful: set[int] = set()
+        quota.reserved = 0  # nothing else takes keys until the preload is over
+
+    def note_failure(self, key: int, completion: Event) -> None:
+        if completion.type == "info":
+            self._ever_doubtful.add(key)
+        retries = self._doubtful if key in self._ever_doubtful else self._refused
+        retries.append(key)
+
+    def _choose_key(self, number: int) -> int:
+        self._quota.note_number(number)
+        if self._untried_count and self._quota.set_aside(number):
+            self._untried_count -= 1
+            return number
+        if not self._refused and self._extra_count and self._quota.set_aside(number):
+            self._extra_count -= 1
+            return number
+        # In a fixed order, clients that fail in step would each get a key of the wrong shard again and again.
+        retries = self._refused or self._doubtful
+        return retries.pop(self._random.randrange(len(retries)))
+
+
+class _Writer:
+    """The writer of a preload. Clients update fresh keys at full speed, until enough are acknowledged or they stall."""
 
     def __init__(self, session: Session, workload: Auditable, clients: NodeClients) -> None:
         self.acknowledged: set[Key] = set()
@@ -98,8 +156,7 @@ class _Writer:
         self._workload = workload
         self._clients = clients
         self._wanted = self._choose_key_count()
-        reserved = session.keys.list_scripted()
-        self._keys = (key for key in count(self._choose_first_key()) if key not in reserved)
+        self._keys = self._create_keys()
         self._pending = 0
         self._end_s = math.inf
         self._progress_s = clients.now_s()
@@ -111,9 +168,21 @@ class _Writer:
         workload = self._workload
         if self._test.preload:
             return self._test.preload
+        quota = self._session.keys.quota
+        limit = MAX_DRAWN_KEYS if quota is None else quota.reserved
         if isinstance(workload, HasStreamReads) and workload.read_kind in workload.stream_reads:
-            return _MAX_DRAWN_STREAMS
-        return MAX_DRAWN_KEYS
+            return min(limit, _MAX_DRAWN_STREAMS)
+        return limit
+
+    def _create_keys(self) -> _Keys:
+        scripted = self._session.keys.list_scripted()
+        numbers = (number for number in count(self._choose_first_key()) if number not in scripted)
+        quota = self._session.keys.quota
+        if quota is None:
+            return _Keys(numbers)
+        limit = quota.reserved if self._test.draws_preload else quota.max_keys
+        random = Random(f"{self._test.seed}/preload retries")
+        return _LimitedKeys(numbers, quota, self._wanted, limit - self._wanted, random)
 
     def _choose_first_key(self) -> int:
         first_key = self._session.pace.first_key
@@ -151,13 +220,14 @@ class _Writer:
                     await clients.back_off(max(succeeded_s, clients.now_s() - _MAX_BACK_OFF_S))
 
     async def _write_key(self, thread: int) -> bool:
-        key = next(self._keys)
-        update = self._workload.build_preload(key, find_first_value(key) + 1, thread)
+        key, value = self._keys.take()
+        update = self._workload.build_preload(key, value, thread)
         self._pending += 1
         try:
             await self._clients.perform(thread, update)
         except NoSuccess as failure:
             self.last_error = str(failure)
+            self._keys.note_failure(key, failure.completion)
             return False
         finally:
             self._pending -= 1

@@ -16,16 +16,19 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.gaps import Effect, Gap
+from splitbrain.harness.generator import Generator
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.run.operations.data import create_workload
 from splitbrain.harness.run.operations.fail_fast import ViolationWatch
 from splitbrain.harness.run.operations.keys import KeyScope
+from splitbrain.harness.run.operations.reuse import WithinQuota
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import list_checks
 from splitbrain.harness.systems.program import SystemVersion
+from splitbrain.harness.systems.support import find_max_keys
 from splitbrain.harness.workloads.auditable import Auditable
 from splitbrain.harness.workloads.pace import Pace
 
@@ -59,7 +62,7 @@ class Session:
         self.system_version = SystemVersion(test.system, system)
         self.observations = self._create_observations()
         self.workload = create_workload(test, system)
-        self.keys = KeyScope(test, environment, self.workload, recorder)
+        self.keys = KeyScope(test, environment, self.workload, recorder, find_max_keys(system))
         self.audited_workload: Auditable | None = None
         """The workload, if the test has audits and the workload can take part."""
         if test.behaviour.audit != "never" and isinstance(self.workload, Auditable) and self.workload.is_auditable:
@@ -104,6 +107,14 @@ class Session:
         """Note that the schedule of faults and operations begins now, unless the first start had a crash."""
         if not self.observations.began_ns:
             self.observations.began_ns = self.environment.now_ns()
+
+    def create_operations(self, pace: Pace) -> Generator:
+        """Return the generator of the clients' operations in a main phase. It keeps to the quota of keys."""
+        generator = self.workload.generator(pace)
+        if self.keys.quota is None:
+            return generator
+        assert self.audited_workload is not None
+        return WithinQuota(generator, self.audited_workload, self.keys.quota, self.recorder.peek)
 
     def begin_next_round(self) -> None:
         self.cluster.custom_faults.reopen()

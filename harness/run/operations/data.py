@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Sequence
 
+from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.exercised import DELETES, SIZES, report_omission
 from splitbrain.harness.clients.deletes import DELETE_OPERATIONS
 from splitbrain.harness.clients.padding import Padding
 from splitbrain.harness.definition.revisions import find_first_revision
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.gaps import Gap
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.support import find_max_value_bytes
+from splitbrain.harness.systems.support import find_max_keys, find_max_value_bytes
+from splitbrain.harness.workloads.bank import Bank
 from splitbrain.harness.workloads.base import Workload
 from splitbrain.harness.workloads.deletion import Deleting
 from splitbrain.harness.workloads.register import Register
@@ -20,6 +23,8 @@ from splitbrain.harness.workloads.register import Register
 def create_workload(test: Test, system: System) -> Workload:
     """Return a workload for the clients of one cluster. To check a history, `Test.new_workload` is enough."""
     workload = test.new_workload()
+    if isinstance(workload, Bank) and test.behaviour.limits_keys:
+        _limit_accounts(workload, find_max_keys(system))
     if not (workload.varies_data and test.behaviour.varies_data):
         return workload
     if isinstance(workload, Deleting):
@@ -28,6 +33,12 @@ def create_workload(test: Test, system: System) -> Workload:
     if isinstance(workload, Register) and max_bytes is not None:
         workload.stored_padding = Padding(max_bytes)
     return workload
+
+
+def _limit_accounts(bank: Bank, max_keys: int | None) -> None:
+    if max_keys == 1:
+        raise UsageError("--workload bank: a transfer needs two accounts, but the adapter has max_keys = 1")
+    bank.accounts = bank.accounts[:max_keys]
 
 
 def get_padding(workload: Workload) -> Padding | None:
@@ -47,6 +58,36 @@ def list_data_warnings(test: Test, system: System, workload: Workload) -> dict[s
     if padding is not None and (refusals := padding.describe_refused_sizes()):
         warnings[SIZES] = refusals
     return warnings
+
+
+def list_ignored_attributes(
+    test: Test, system: System, workload: Workload, list_history: Callable[[], Sequence[Event]]
+) -> dict[str, str]:
+    """Return a warning for each of the adapter's declarations that the run has not respected, by attribute."""
+    warnings = {}
+    revision = find_first_revision(lambda behaviour: behaviour.has_obligations and behaviour.limits_keys)
+    advice = f"use revision {revision} or later"
+    if system.may_rejoin_as_standby and not test.behaviour.has_obligations:
+        problem = f"`may_rejoin_as_standby` has no effect in revision {test.revision_number}"
+        warnings["may_rejoin_as_standby"] = f"{problem}; {advice}"
+
+    if system.max_keys is None:
+        return warnings
+    keys = workload.accounts if isinstance(workload, Bank) else workload.keys(list_history())
+    key_count = sum(key is not None for key in keys)
+    if key_count > system.max_keys:
+        problem = f"the run used {key_count} keys, although `max_keys` is {system.max_keys}"
+        warnings["max_keys"] = f"{problem}; {_explain_own_keys(test, workload) or advice}"
+    return warnings
+
+
+def _explain_own_keys(test: Test, workload: Workload) -> str | None:
+    """Return who has chosen the keys, if that was not the harness."""
+    if not workload.is_auditable:
+        return f"the custom workload {workload.name} chooses its own keys"
+    if test.operations is not None and test.behaviour.limits_keys:
+        return "the test's `operations` name their own keys"
+    return None
 
 
 def list_data_omissions(test: Test, system: System, kinds: Collection[str]) -> list[Gap]:

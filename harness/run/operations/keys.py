@@ -2,25 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from random import Random
 
 from splitbrain.checkers.history import Event, Key
-from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.test import MAX_DRAWN_KEYS, Test
 from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator import Template
 from splitbrain.harness.run.files.history import HistoryFile
+from splitbrain.harness.run.operations.quota import KeyQuota
 from splitbrain.harness.run.operations.sample import PreloadedKeys
-from splitbrain.harness.workloads.auditable import Auditable
+from splitbrain.harness.workloads.auditable import Auditable, ReadsByUpdating
 from splitbrain.harness.workloads.base import Workload
 
 _MAX_KEY_STEP = 7
 
 
 class KeyScope:
-    """The keys of the current round: its own, and a sample of the preloaded keys. At the end of a run, all keys."""
+    """The keys of the current round: its own, and a sample of the preloaded keys. At the end of a run, all keys.
 
-    def __init__(self, test: Test, environment: Environment, workload: Workload, recorder: HistoryFile) -> None:
+    Once `max_keys` is used up, rounds share their keys, and so the scope has the events of all rounds. Raises
+    `UsageError` if the test's preload does not fit.
+    """
+
+    def __init__(
+        self,
+        test: Test,
+        environment: Environment,
+        workload: Workload,
+        recorder: HistoryFile,
+        max_keys: int | None = None,
+    ) -> None:
         self.round_number = 1
         self.has_all_keys = False
         """Whether the rounds are over, so that an examination reads every key and leaves nothing for later."""
@@ -32,30 +45,71 @@ class KeyScope:
         self._first_index = 0
         """The index in the history from which the scope takes its keys."""
         self._first_key = 0
+        self.quota = self._create_quota(max_keys)
+        """The count of the keys, if the run has to keep to a limit."""
+        self._began_without_unused_keys = False
+
+    def _create_quota(self, max_keys: int | None) -> KeyQuota | None:
+        workload = self._workload
+        has_numbered_keys = isinstance(workload, Auditable) and workload.is_auditable and workload.has_independent_keys
+        if max_keys is None or not has_numbered_keys or not self._test.behaviour.limits_keys:
+            return None
+        scripted = sorted(self.list_scripted(), key=repr)
+        quota = KeyQuota(max_keys, scripted, needs_idle_key=isinstance(workload, ReadsByUpdating))
+        quota.reserved = _count_preload_keys(self._test, quota)  # or the probes before the preload would take them
+        return quota
 
     # -- new keys
 
     @property
     def first_key(self) -> int:
         """The key from which the workload's generator counts up."""
+        first_key = self._first_key if self.quota is None else max(self._first_key, self.quota.next_number)
         origin = self._environment.origin
         if self._environment.may_have_old_data and origin:
             # An existing cluster may hold the keys of earlier runs, so keys start at the time in milliseconds.
-            return max(self._first_key, origin.wall_ns // 1_000_000)
-        return self._first_key
+            return max(first_key, origin.wall_ns // 1_000_000)
+        return first_key
 
     def generate_unused(self) -> Iterator[int]:
         """Yield keys that neither the history so far nor the test's explicit operations have.
 
         The gaps between them are random. Otherwise a series of probes might never come to the shard of its node.
+
+        With a `quota`, each key counts as used once it is yielded, and no iterator yields it again. The iterator ends
+        when the quota is used up.
         """
         reserved = self.list_scripted()
         key = self._find_first_unused()
         random = Random(f"{self._test.seed}/keys/{key}")
-        while True:
+        quota = self.quota
+        while quota is None or quota.unused_count:
+            if quota is not None:
+                key = max(key, self.first_key)  # others may have taken keys meanwhile
             if key not in reserved:
+                if quota is not None:
+                    quota.take(key)
                 yield key
             key += random.randint(1, _MAX_KEY_STEP)
+
+    def find_idle_key(self) -> int:
+        """Return a key without the workload's data. A quota that has room for only one key returns that key."""
+        key = next(self.generate_unused(), None)
+        if key is not None:
+            return key
+        assert self.quota is not None
+        return self.quota.take_idle_key(self._find_first_unused())
+
+    def take_number(self, key: int) -> int:
+        """Return the number from which to derive further values of a key (`find_first_value`).
+
+        That is the key itself, unless a `quota` lets keys come back in later rounds. Then each call has a new number.
+        """
+        if self.quota is None:
+            return key
+        number = self.first_key
+        self.quota.note_number(number)
+        return number
 
     def list_scripted(self) -> set[Key]:
         """Return the keys of the test's explicit operations."""
@@ -76,6 +130,7 @@ class KeyScope:
 
     @property
     def omits_earlier_rounds(self) -> bool:
+        """Whether there are earlier rounds, and the examination of all keys is still to come."""
         return self._first_index > 0
 
     def begin_round(self) -> None:
@@ -87,6 +142,7 @@ class KeyScope:
             self.preloaded.note_events(events)
             self.preloaded.draw_sample()
         self._first_index += len(events)
+        self._began_without_unused_keys = self.quota is not None and not self.quota.unused_count
         self.has_all_keys = False
         self.round_number += 1
 
@@ -98,6 +154,8 @@ class KeyScope:
         """Return the events of the keys in the scope."""
         recorder = self._recorder
         preloaded = self.preloaded
+        if self._shares_keys:
+            return self._list_all_rounds(recorder.peek)
         if preloaded is None or self.has_all_keys:
             return recorder.peek(self._first_index)
         before = recorder.peek_range(self._first_index, preloaded.span.start)
@@ -106,9 +164,28 @@ class KeyScope:
 
     def list_active_events(self) -> list[Event]:
         """Write the history, and return it without the preloaded keys that have never been in the scope."""
-        recorder = self._recorder
+        return self._list_all_rounds(self._recorder.events)
+
+    @property
+    def _shares_keys(self) -> bool:
+        """Whether the round may use keys of earlier rounds. This never changes during an examination."""
+        return self._began_without_unused_keys or (self.quota is not None and self.quota.has_reused)
+
+    def _list_all_rounds(self, list_from: Callable[[int], list[Event]]) -> list[Event]:
         preloaded = self.preloaded
         if preloaded is None or self.has_all_keys:
-            return recorder.events()
-        before = recorder.peek_range(0, preloaded.span.start)
-        return [*before, *preloaded.list_sampled_updates(), *recorder.events(preloaded.span.stop)]
+            return list_from(0)
+        before = self._recorder.peek_range(0, preloaded.span.start)
+        return [*before, *preloaded.list_sampled_updates(), *list_from(preloaded.span.stop)]
+
+
+def _count_preload_keys(test: Test, quota: KeyQuota) -> int:
+    """Return how many keys of an untouched quota go to the test's preload. Raises `UsageError` if too few are left."""
+    if test.tests_first_start:
+        return 0
+    if test.preload and test.preload > quota.spare_count:
+        problem = f"the adapter has max_keys = {quota.max_keys}, which leaves room for {quota.spare_count}"
+        raise UsageError(f"--preload {test.preload}: {problem}; preload fewer keys, or raise max_keys")
+    # A replay knows how many keys the drawn preload has reached, but has to leave as many to the probes as the run did.
+    drawn = min(quota.max_keys // 2, quota.spare_count, MAX_DRAWN_KEYS) if test.draws_preload else 0
+    return max(drawn, test.preload or 0)

@@ -93,7 +93,7 @@ class ScriptedRounds(RoundSource):
         if self._has_deferred_probes() or self._follows_audit():
             await probe_undisturbed_cluster(session, actors)
 
-        operations = session.workload.generator(self._choose_pace())
+        operations = session.create_operations(self._choose_pace())
         self._timing, self._played = await self._create_round_player(actors, self._player).play(operations, script)
         observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, session.environment.now_ns()]
 

@@ -67,7 +67,7 @@ async def _drive_workload(session: Session, actors: Actors, triggers: TriggerSch
             session.issued.append(ScheduledOperation(event.time - began_ns, client, event.f, event.key, event.value))
 
     if test.operations is None:
-        operations = session.workload.generator(session.pace)
+        operations = session.create_operations(session.pace)
         if test.max_operations:
             operations = Limit(test.max_operations, operations)
         generator = _add_faults(session, operations, timed_faults, triggers)
