@@ -58,7 +58,8 @@ class _Survey:
         keys = self._probes.create_keys(spacing * len(self._nodes))
         if not keys:
             return
-        stored = keys[::spacing]  # few, since the system may have a quota
+        # Few keys are stored, since the system may have a quota. `max_keys` may have left less room between them.
+        stored = keys[:: max(len(keys) // len(self._nodes), 1)][: len(self._nodes)]
         await self._wait_for_update(stored)
         for key in stored:
             for kind in self._list_kinds():

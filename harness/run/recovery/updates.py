@@ -44,7 +44,7 @@ async def warm_up(subject: Subject) -> list[Node]:
     if workload is None:
         return []
     clients = subject.clients
-    operation = workload.build_warm_up(next(subject.keys.generate_unused()))
+    operation = workload.build_warm_up(subject.keys.find_idle_key())
     deadline_s = clients.now_s() + subject.test.operation_timeout_s
     answering: set[Node] = set()
 
@@ -81,8 +81,9 @@ async def read_by_updating(subject: Subject, attempt: Attempt, nodes: Sequence[N
         while remaining and len(working) > 1 and clients.now_s() < timer.deadline_s:
             key = remaining.popleft()
             updated.add(key)
+            turns = _list_turns(clients, subject.keys.take_number(key), working, lane)
             try:
-                await workload.read_by_updating(key, _list_turns(clients, key, working, lane))
+                await workload.read_by_updating(key, turns)
             except NoSuccess as failure:
                 # Further indeterminate operations would explain further losses.
                 node = subject.test.find_node(failure.completion.process)
@@ -131,9 +132,9 @@ def _list_replicas(subject: Subject) -> Sequence[Node]:
     return [node for node in bound if any(successes.proofs.is_replica(kind, node) for kind in successes.kinds)]
 
 
-def _list_turns(clients: NodeClients, key: int, nodes: Sequence[Node], lane: int) -> list[Turn]:
+def _list_turns(clients: NodeClients, number: int, nodes: Sequence[Node], lane: int) -> list[Turn]:
     """Return the turn of each node. Concurrent reads have different lanes, and so mostly different threads."""
-    values = count(find_first_value(key) + VALUES_PER_KEY // 2)  # beyond the values of the main phase
+    values = count(find_first_value(number) + VALUES_PER_KEY // 2)  # beyond the values of the main phase
     turns = []
     for node in (*nodes[lane:], *nodes[:lane]):
         threads = clients.list_threads(node)
