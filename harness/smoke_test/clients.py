@@ -33,7 +33,7 @@ _MAX_ERROR_SHARE = 0.1
 
 async def check_read(fixture: Fixture) -> str:
     """Check that reading a key that was never written returns None. Return the step's message."""
-    answer = await fixture.call(fixture.test.nodes[0], "read", fixture.new_key())
+    answer = await fixture.call(fixture.test.nodes[0], "read", fixture.scratch_key())  # no step has written yet
     if without_version(answer) is not None:
         raise StepFailed(f"`read` returned {short_repr(answer)} for a key that was never written; return None")
     return "reading a key that was never written returns None"
@@ -44,7 +44,7 @@ async def check_write(fixture: Fixture) -> str:
 
     A result of False fails the step, since a run would count it as a success.
     """
-    key = fixture.new_key()
+    key = fixture.scratch_key()
     began_ns = fixture.environment.now_ns()
     try:
         answer = await fixture.call(fixture.test.nodes[0], "write", key, 1)
@@ -223,7 +223,7 @@ async def check_close(fixture: Fixture) -> str:
         raise NotApplicable("the system uses a built-in client")
     try:
         await environment.call_adapter(
-            use_and_close_client, system, environment, fixture.new_key(), fixture.call_timeout_s
+            use_and_close_client, system, environment, fixture.scratch_key(), fixture.call_timeout_s
         )
     except Definite as failure:
         raise StepSkipped(f"`client` {fixture.describe_error(failure)}") from failure
@@ -247,7 +247,7 @@ async def check_errors(fixture: Fixture) -> str:
         if method not in {*fixture.workload.calls, *fixture.deletes}:
             continue
         try:
-            answer = await fixture.call_unchecked(fixture.test.nodes[0], method, fixture.new_key(), *arguments)
+            answer = await fixture.call_unchecked(fixture.test.nodes[0], method, fixture.scratch_key(), *arguments)
         except (Definite, Indefinite):
             raised.append(f"`{method}`")
             continue

@@ -15,9 +15,10 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.run.operations.data import create_workload, get_padding
+from splitbrain.harness.run.operations.quota import KeyQuota
 from splitbrain.harness.smoke_test.adapter import DiagnosedClient, get_cause
 from splitbrain.harness.smoke_test.competition import Competition
-from splitbrain.harness.smoke_test.errors import StepFailed
+from splitbrain.harness.smoke_test.errors import NoKeyLeft, StepFailed
 from splitbrain.harness.workloads.auditable import Auditable
 
 _CALL_MARGIN_S = 2.0
@@ -32,7 +33,7 @@ _FIRST_KEY = 1_000_000
 class Fixture:
     """A cluster with one client per node, and the state that steps pass on to later steps.
 
-    `competition` runs the workload briefly.
+    `competition` runs the workload briefly. It shares the `quota` of keys with the other steps.
     """
 
     def __init__(
@@ -41,6 +42,7 @@ class Fixture:
         cluster: Cluster,
         competition: Competition,
         began_s: float,
+        quota: KeyQuota | None = None,
     ) -> None:
         self.test = test
         self.cluster = cluster
@@ -64,6 +66,8 @@ class Fixture:
         self._clients: dict[Node, Client] = {}
         origin = environment.origin
         self._key = _FIRST_KEY + (origin.wall_ns // 1_000_000 if environment.may_have_old_data and origin else 0)
+        self._quota = quota
+        self._shared_key = None if quota is None else self._take_key()  # now, or `compete` would take it
         self.began_s = began_s
         """The wall-clock time at which the smoke test began, for comparison with file modification times."""
 
@@ -73,9 +77,16 @@ class Fixture:
             await self.environment.on_all(self.environment.nodes, search.mark)
 
     def new_key(self) -> int:
-        """Return an unused key."""
+        """Return an unused key. Raises `NoKeyLeft`."""
+        return _require_key(self._take_key())
+
+    def scratch_key(self) -> int:
+        """Return a key whose value no later step needs. Under a quota, it is always the same. Raises `NoKeyLeft`."""
+        return self.new_key() if self._quota is None else _require_key(self._shared_key)
+
+    def _take_key(self) -> int | None:
         self._key += 1
-        return self._key
+        return self._key if self._quota is None or self._quota.set_aside(self._key) else None
 
     async def call(self, node: Node, method: str, *arguments: object) -> object:
         """Call a method of the node's client and return the result. Converts its errors to `StepFailed`."""
@@ -135,6 +146,12 @@ class Fixture:
             hint = f"set timeouts on its connections, or raise {describe_setting('operation_timeout')}"
             return f"did not return within {limit_s or self.call_timeout_s:g} s; {hint}"
         return f"raised {error}{get_cause(error).location}"
+
+
+def _require_key(key: int | None) -> int:
+    if key is None:
+        raise NoKeyLeft("`max_keys` leaves no key for this step")
+    return key
 
 
 def _could_be_stale(value: object) -> bool:

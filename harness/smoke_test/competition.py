@@ -42,7 +42,7 @@ class Competition:
         pace = replace(session.pace, nodes=max(_MIN_NODES_FOR_PACE, len(test.nodes)))
         added_s = _SLOW_CALLS_PER_CLIENT * max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
         duration_s = min(_DURATION_S + added_s, _MAX_DURATION_S)
-        await self._driver.drive(TimeLimit(duration_s, session.workload.generator(pace)))
+        await self._driver.drive(TimeLimit(duration_s, session.create_operations(pace)))
 
     async def examine(self) -> Recovery:
         """Examine all keys, with the time limits of a run."""

@@ -16,7 +16,7 @@ async def check_sizes(fixture: Fixture) -> str:
     padding = fixture.padding
     if padding is None:
         raise NotApplicable("values are small integers; if the client can store strings, set `max_value_bytes`")
-    key = fixture.new_key()
+    key = fixture.scratch_key()
     value = padding.find_largest_value()
     try:
         await fixture.call(fixture.test.nodes[0], "write", key, value)
@@ -31,7 +31,7 @@ async def check_erase(fixture: Fixture) -> str:
     """Check that `erase` makes one key absent at every node, and that it can be written again."""
     await _require_method(fixture, ERASE, "key")
     node = fixture.test.nodes[0]
-    key = fixture.new_key()
+    key = fixture.scratch_key()
     other_key = fixture.new_key()
     await fixture.call(node, "write", key, 1)
     await fixture.call(node, "write", other_key, 2)

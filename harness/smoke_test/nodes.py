@@ -247,10 +247,11 @@ async def check_pause(fixture: Fixture) -> str:
 async def _open_writer(fixture: Fixture) -> Client:
     """Return a new client that has completed a read, and is therefore connected."""
     limit_s = fixture.test.operation_timeout_s
+    key = fixture.scratch_key()
     writer = fixture.create_client(fixture.test.nodes[0], limit_s)
     try:
         await writer.open()
-        await writer.call("read", fixture.new_key())
+        await writer.call("read", key)
     except (Definite, Indefinite) as error:
         writer.close()
         raise StepFailed(f"a new client failed: `read` {fixture.describe_error(error, limit_s)}") from error
@@ -260,7 +261,7 @@ async def _open_writer(fixture: Fixture) -> Client:
 async def _check_write_while_paused(fixture: Fixture, writer: Client) -> None:
     """Check that a write to paused nodes ends as indeterminate, not as a success or a definite failure."""
     try:
-        answer = await writer.call("write", fixture.new_key(), 1)
+        answer = await writer.call("write", fixture.scratch_key(), 1)
     except Indefinite:
         return
     except Definite as error:

@@ -23,7 +23,7 @@ from splitbrain.harness.run.session import Session
 from splitbrain.harness.smoke_test import clients, data, members, nodes
 from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.competition import Competition
-from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
+from splitbrain.harness.smoke_test.errors import NoKeyLeft, NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.run_state import finish_clients
@@ -101,6 +101,8 @@ class SmokeTest:
         self._session = session
         self._on_result = on_result
         self._began_s = time.time()
+        self._without_key: set[str] = set()
+        """The steps that were left out for lack of a key, which says nothing about the adapter."""
 
     async def execute(self) -> None:
         """Start the nodes, run the steps, and remove the nodes."""
@@ -111,7 +113,7 @@ class SmokeTest:
     async def _run_steps(self) -> None:
         """Run and record each step whose `calls` the workload makes, then close the clients."""
         session = self._session
-        fixture = Fixture(session.test, session.cluster, Competition(session), self._began_s)
+        fixture = Fixture(session.test, session.cluster, Competition(session), self._began_s, session.keys.quota)
         called = {*WORKLOADS.find(session.test.workload).calls}
         try:
             for step in self._steps:
@@ -133,9 +135,8 @@ class SmokeTest:
 
         If the step fails and a node has exited, the finding describes that exit instead.
         """
-        failed_needs = [
-            need for need in step.needs if need in self.results and self.results[need].outcome is not StepOutcome.RIGHT
-        ]
+        needs = [need for need in step.needs if need in self.results and need not in self._without_key]
+        failed_needs = [need for need in needs if self.results[need].outcome is not StepOutcome.RIGHT]
         if failed_needs:
             return Finding(step.name, StepOutcome.UNTRIED, f"`{failed_needs[0]}` must pass first")
         try:
@@ -145,6 +146,8 @@ class SmokeTest:
         except StepSkipped as reason:
             return Finding(step.name, StepOutcome.UNTRIED, str(reason))
         except NotApplicable as reason:
+            if isinstance(reason, NoKeyLeft):
+                self._without_key.add(step.name)
             return Finding(step.name, StepOutcome.ABSENT, str(reason))
 
     async def _describe_node_exit(self, step: Step, fixture: Fixture) -> str | None:
