@@ -49,6 +49,8 @@ class PointHit(NamedTuple):
 
 def find_last_hit(faults: Sequence[FaultRow], rounds: Sequence[Round]) -> PointHit | None:
     """Return the last crash point that a fault hit in the last round, if any."""
+    if any(row.is_closing for row in faults):
+        return None  # every round has passed, so the last round is no more suspect than the others
     begin_s = rounds[-2].end if len(rounds) > 1 else 0
     for row in reversed(faults):
         if row.point and row.begin >= begin_s:

@@ -25,7 +25,7 @@ from splitbrain.harness.gaps import Effect, Gap, derive_skipped
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.history import recorded_faults
-from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault, list_alternatives
 from splitbrain.harness.nemesis.selection import is_skipped, missing_capabilities, select_layers
 from splitbrain.harness.nemesis.substitution import describe_substitutions
@@ -48,14 +48,15 @@ class Requests:
         self._observations = observations
         self._events = events
 
-        self.faults = [row for row in faults if not self._had_nothing_to_affect(row)]
-        dropped = {row.fault for row in faults} - {row.fault for row in self.faults}
+        tested = omit_closing(faults)
+        self.faults = [row for row in tested if not self._had_nothing_to_affect(row)]
+        dropped = {row.fault for row in tested} - {row.fault for row in self.faults}
         self._unused = {name: reason for name, reason in observations.unused.items() if name in dropped}
         """The types of fault of which no injection had anything to affect, with the reasons."""
         self._counted = [
             fault
             for fault, row in zip(recorded_faults(events), faults, strict=True)
-            if row.proved and not row.unanswered
+            if row.proved and not row.unanswered and not row.is_closing
         ]
         """The faults that have tested something: they have evidence, and clients were answered around them."""
         self.skips = [Gap(Effect.NOTE, name, reason) for name, reason in self._unused.items()]

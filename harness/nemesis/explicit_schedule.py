@@ -20,6 +20,7 @@ from splitbrain.harness.generator.context import PENDING, Context, Later, Templa
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
 from splitbrain.harness.nemesis.fault import AT, find_trigger_problem, has_trigger
 from splitbrain.harness.nemesis.history import (
+    IS_CLOSING,
     OVERTIME,
     RESOLVED,
     RecordedFault,
@@ -83,13 +84,15 @@ def schedule_from_history(
 
     A window begins when the fault was applied. This may be long after its operation began, because a fault may wait for
     a leader. `lasting` names the persistent faults. Times are relative to `origin_ns`, or to the first event. The first
-    window carries the run's overtime.
+    window carries the run's overtime. The faults that served to look at every copy are left out, since they depend on
+    who leads at the end.
     """
     if origin_ns is None:
         origin_ns = events[0].time if events else 0
     faults = [_fault_to_window(fault, origin_ns, fault.name in lasting) for fault in recorded_faults(events)]
     attempts = [_attempt_to_window(name, skipped, origin_ns) for name, skipped in find_failed_attempts(events)]
-    windows = sorted([*faults, *attempts], key=lambda window: window.begin_ns)
+    tested = [window for window in (*faults, *attempts) if IS_CLOSING not in window.asked]
+    windows = sorted(tested, key=lambda window: window.begin_ns)
     overtime_ns = next((event.value for event in events if event.f == OVERTIME and event.process == NEMESIS), 0)
     if windows and isinstance(overtime_ns, int):
         windows[0] = replace(windows[0], overtime_ns=overtime_ns)

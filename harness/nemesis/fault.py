@@ -119,6 +119,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """The nodes to hit, if a scenario has chosen them. They replace the target."""
     at: str | None = None
     """The pattern of the crash points at which the fault is injected."""
+    is_closing: bool = False
+    """See `history.IS_CLOSING`. Only the harness sets it."""
 
     @classmethod
     def from_request(cls, request: Mapping[str, object]) -> Self:

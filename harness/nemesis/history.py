@@ -25,6 +25,9 @@ Evidence = Mapping[str, object]
 RESOLVED: Final = "resolved"
 """The key in an invocation's value for the injection to repeat, instead of resolving the fault again."""
 
+IS_CLOSING: Final = "is_closing"
+"""The key in a request that marks a fault which only serves to look at every copy at the end (`run.copies`)."""
+
 ONLY_IF_PROVED: Final = "only if seen"
 """The value of an operation that ends a fault only if there is evidence of it."""
 
@@ -187,6 +190,10 @@ class RecordedFault(Struct, frozen=True):
     lifted_ns: int | None = None
 
     @property
+    def is_closing(self) -> bool:
+        return IS_CLOSING in self.asked
+
+    @property
     def begun(self) -> Begun:
         """The outcome of the start operation; empty if the fault could not be applied."""
         return self.start.outcome if isinstance(self.start.outcome, Begun) else Begun()
@@ -232,6 +239,13 @@ def find_failed_attempts(events: Iterable[Event]) -> list[tuple[str, Skipped]]:
             name = invocation.f.partition("-")[2]
             attempts.append((name, outcome))
     return attempts
+
+
+def list_closing_faults(events: Iterable[Event]) -> list[str]:
+    """Return the names of the faults that were attempted in order to look at every copy, each once."""
+    invocations = (invocation for invocation, _ in _pair_operations(events))
+    names = (event.f.partition("-")[2] for event in invocations if IS_CLOSING in extract_request(event))
+    return list(dict.fromkeys(names))
 
 
 def find_skip_reasons(events: Iterable[Event]) -> dict[str, str]:

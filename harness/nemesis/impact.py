@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from statistics import median
 from typing import Annotated
 
@@ -57,7 +57,8 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     `asked` is the request in `--nemesis` syntax, and `resolved` describes the injection. `trouble` is the error if the
     fault could not be applied. `lost` describes any part that ended before it was undone. A fault is `unanswered` if no
     client got a reply during it, or shortly before or after: the cluster was already down, so the fault does not count.
-    `point` is the crash point at which a node was held when the fault was injected.
+    `point` is the crash point at which a node was held when the fault was injected. A fault `is_closing` if it only
+    served to look at every copy at the end of the run. Such a fault does not count either.
     """
 
     fault: str
@@ -73,6 +74,7 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     lost: str | None = None
     unanswered: bool = False
     point: Point | UnsetType = UNSET
+    is_closing: bool | UnsetType = UNSET
 
     @property
     def proved(self) -> bool:
@@ -84,6 +86,11 @@ def fault_rows(events: Sequence[Event]) -> tuple[FaultRow, ...]:
     """Return a row for each fault in a history, in the order in which they began."""
     impact = ClientImpact(events)
     return tuple(_build_row(fault, impact) for fault in recorded_faults(events))
+
+
+def omit_closing(rows: Iterable[FaultRow]) -> list[FaultRow]:
+    """Return the faults that the run has tested, without those that only served to look at every copy."""
+    return [row for row in rows if not row.is_closing]
 
 
 def _build_row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
@@ -113,6 +120,7 @@ def _build_row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
         lost=ended.lost,
         unanswered=not impact.has_answer_around(asked_ns, None if stop is None else stop.completed_ns),
         point=begun.point,
+        is_closing=fault.is_closing or UNSET,
     )
 
 

@@ -51,7 +51,7 @@ MAX_ADAPTIVE_OVERTIME_S: Final = 180.0
 _RETRY_NS = 500_000_000
 """The delay between attempts to end a fault without evidence."""
 
-_CLOSING_S = 0.1
+CLOSING_S: Final = 0.1
 """How long a closing fault lasts: long enough for nodes to notice it, too short for them to elect a leader."""
 
 _QUIET_S = 2.0
@@ -385,4 +385,4 @@ def lasting_generator(faults: Sequence[RecurringFault], random: Random) -> Gener
 def closing_generator(names: Sequence[str]) -> Generator:
     """Return a generator that starts the `Fault.closing` requests of the named faults together, and then stops them."""
     starts = operations(Template(start_operation(name), value=fault_type(name).closing) for name in names)
-    return phases(starts, After(_CLOSING_S, operations(Template(stop_operation(name)) for name in names)))
+    return phases(starts, After(CLOSING_S, operations(Template(stop_operation(name)) for name in names)))

@@ -26,6 +26,7 @@ from splitbrain.harness.definition.command_lines import (
 )
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.nemesis.impact import omit_closing
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
 from splitbrain.harness.safety import escape
@@ -247,7 +248,7 @@ def _render_rounds(rounds: Sequence[Round]) -> list[str]:
 def _render_counts(results: Results) -> list[str]:
     """Return the numbers of operations, faults and elections, the faults that were skipped, and the coverage."""
     operations = results.operations
-    counts = Counter(row.fault for row in results.faults)
+    counts = Counter(row.fault for row in omit_closing(results.faults))
     faults = ", ".join(f"{count} {name}" for name, count in counts.items()) or "none"
     skipped: dict[tuple[str, str], list[str]] = {}  # the kinds of one fault share a line if they share the reason
     for name, reason in results.skipped.items():

@@ -23,6 +23,7 @@ from splitbrain.harness.nemesis.faults.data import REPLACED
 from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.faults.transfer import TransferFault
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
+from splitbrain.harness.nemesis.impact import omit_closing
 from splitbrain.harness.nemesis.substitution import describe_substitutions
 from splitbrain.harness.run.operations.data import list_data_omissions
 from splitbrain.harness.safety.escape import short
@@ -105,7 +106,7 @@ def _list_omissions(test: Test, system: System, cluster: Judgement) -> list[Gap]
     gaps = list_data_omissions(test, system, successes.kinds if successes else system.workload_calls)
     # A graceful stop is left out: every system has one, so it would keep anyone from getting this advice.
     actions = {MembershipFault.name, TransferFault.name, UpgradeFault.name, *list_custom_faults(system)}
-    if any(row.proved and row.fault in actions for row in cluster.faults):
+    if any(row.proved and row.fault in actions for row in omit_closing(cluster.faults)):
         return gaps
     if skipped := [name for name in list_custom_faults(system) if any(spec.name == name for spec in test.nemesis)]:
         advice = f"run with --nemesis {skipped[0]} to see why that fault did not happen"

@@ -16,6 +16,7 @@ from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failures.signature import Signature, signature_of
 from splitbrain.harness.generator.explicit import ScheduledOperation
+from splitbrain.harness.nemesis.impact import omit_closing
 from splitbrain.harness.replay.recurrence import find_recurrence
 from splitbrain.harness.run.launch import run_test
 from splitbrain.harness.shrink import variants
@@ -120,7 +121,7 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Reproductio
         explicit_test = variants.make_explicit(test, windows, issued)
         at_ns = violation_ns(run, target)
         leader = read_first_leader(run)
-    faults = max(len(test.schedule or ()), len(results.faults))
+    faults = max(len(test.schedule or ()), len(omit_closing(results.faults)))
     size = Size(faults, len(issued), len(test.nodes), test.concurrency, test.time_limit_s)
     caveat = _find_caveat(test, results)
     return Reproduction(test, explicit_test, size, at_ns, leader, caveat, measure_cpu_s(has_programs) - began_s)

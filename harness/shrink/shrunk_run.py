@@ -11,6 +11,7 @@ from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.nemesis.impact import omit_closing
 from splitbrain.harness.shrink.comparison import count_counterexample
 from splitbrain.harness.shrink.summary import SUMMARY, SavedRun, Summary
 from splitbrain.harness.store import RunDirectory, save
@@ -32,7 +33,7 @@ class ShrunkRun(NamedTuple):
         signature = self.signature
         rounds = self.results.rounds or ()
         saved = SavedRun(
-            faults=len(self.results.faults),
+            faults=len(omit_closing(self.results.faults)),
             rounds=len(rounds),
             operations=self.results.operations["total"],
             seconds=round(measure_rounds(rounds), 2) if rounds else self.test.time_limit_s,

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.nemesis.impact import omit_closing
 from splitbrain.harness.run.launch import run_test
 from splitbrain.harness.safety.escape import shell
 from splitbrain.harness.shrink.attempt import Target
@@ -57,7 +58,7 @@ def save_shrunk_run(
     if (signature := target.find_in(results)) is None:
         cause = ", so the programs are unrepeatable" if test.simulates_programs else ""
         raise EnvironmentFailure(f"{run.path}: the shrunk run did not fail as before{cause}: {results.reason}")
-    if len(results.faults) > summary.before.faults:
+    if len(omit_closing(results.faults)) > summary.before.faults:
         raise EnvironmentFailure(f"{run.path}: the shrunk test had more faults than in the search; shrink it again")
     if results.is_repeatable is False:
         note = "the shrunk run is unrepeatable, so its replay and its exported test may pass"

@@ -28,7 +28,7 @@ from splitbrain.harness.definition.revisions import FIRST, LATEST
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.failures.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
-from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord, Command, Count, Integer, Word
@@ -240,8 +240,9 @@ class SavedResults(msgspec.Struct, frozen=True):
 
     def proven_faults(self) -> dict[str, int]:
         """Return the number of proven faults of each kind, not counting those around which nothing was answered."""
-        counts = dict.fromkeys((row.fault for row in self.fault_rows), 0)
-        for row in self.fault_rows:
+        rows = omit_closing(self.fault_rows)
+        counts = dict.fromkeys((row.fault for row in rows), 0)
+        for row in rows:
             if row.proved and not row.unanswered:
                 counts[row.fault] += 1
         return counts
