@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 _EXCLUDED_OPTIONS = (
     *("system", "mutant", "nemesis", "concurrency", "rate"),
-    *("interval", "time_limit", "clock", "drop_data", "preload", "look_for"),
+    *("interval", "time_limit", "clock", "drop_data", "preload", "look_for", "closing_faults"),
 )
 """The options of `splitbrain run` that are irrelevant to a smoke test."""
 _NODES = 3

@@ -41,6 +41,9 @@ def select_revision(test: Test, source: SeedSource = SeedSource.COMMAND, *, clie
 
     if _declares_recovery_rules(test):
         return find_first_revision(lambda behaviour: behaviour.has_obligations)
+    if test.closing_faults:
+        return find_first_revision(lambda behaviour: behaviour.reads_every_copy)
+
     # Earlier releases exported tests with only a seed, which finds its bug only in the same main phase.
     if _postdates_bare_seeds(test, client_deletes):
         return find_first_revision(lambda behaviour: behaviour.varies_data)
@@ -49,7 +52,7 @@ def select_revision(test: Test, source: SeedSource = SeedSource.COMMAND, *, clie
 
 def _keeps_first_history(test: Test) -> bool:
     """Return whether known bugs are pinned to the seeds of such tests, which therefore keep their first definition."""
-    if test.preload:
+    if test.preload or test.closing_faults:
         return False
     if test.operations is not None:
         return True

@@ -151,6 +151,14 @@ def _validate_tuning(text: str) -> None:
         raise UsageError(f"--tuning {short(text)}: must be settings such as snapshot-entries=100,reads=lease")
 
 
+_CLOSING_FAULTS: Final = ("transfer", "pause", "partition", "kill", "restart", "clock")
+
+
+def _validate_closing_faults(text: str) -> None:
+    if not set(text.split(",")) <= set(_CLOSING_FAULTS):
+        raise UsageError(f"--closing-faults {short(text)}: must be a list of {join_alternatives(_CLOSING_FAULTS)}")
+
+
 REAL_ENVIRONMENTS: Final = ("docker", "local", "ssh", "vm")
 
 
@@ -277,6 +285,14 @@ class OptionalSettings:
         Option(
             "The signature of a failure, such as 'linearizable: lost write', or just its check. The run continues "
             "past other failures where it can, and reports this one first"
+        ),
+    ]
+    closing_faults: Annotated[
+        str | UnsetType,
+        Option(
+            "Faults with which the run looks at every copy in the end, such as transfer,restart: it reads the keys "
+            "under each leader, restarts all nodes, and reads again. By default none, except with explore",
+            parse=_validate_closing_faults,
         ),
     ]
 

@@ -296,7 +296,14 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         if self.preload and not BEHAVIOURS[number].preloads:
             needed = find_first_revision(lambda behaviour: behaviour.preloads)
             raise UsageError(f"--preload: it needs revision {needed} or later, not {number}; omit --revision")
+        if self.closing_faults and not BEHAVIOURS[number].reads_every_copy:
+            needed = find_first_revision(lambda behaviour: behaviour.reads_every_copy)
+            raise UsageError(f"--closing-faults: it needs revision {needed} or later, not {number}; omit --revision")
         return msgspec.structs.replace(self, behaviour_revision=UNSET if number == FIRST else number)
+
+    def list_closing_faults(self) -> list[str]:
+        """Return the faults that `--closing-faults` names. `explore` adds those that it may inject (`run.copies`)."""
+        return self.closing_faults.split(",") if self.closing_faults else []
 
     def names_fault(self, name: str) -> bool:
         """Return whether the user or the adapter has asked for the fault, or for a profile that needs it."""

@@ -83,7 +83,9 @@ def create_driver(session: Session, workers: Sequence[Worker], nemesis: Nemesis 
 # -- clients
 
 
-def create_subject(session: Session, driver: Driver, workers: Sequence[Worker]) -> Subject:
+def create_subject(
+    session: Session, driver: Driver, workers: Sequence[Worker], spares_old_keys: bool = False
+) -> Subject:
     """Return what probes and examinations need of the session, as it is now."""
     return Subject(
         test=session.test,
@@ -95,6 +97,7 @@ def create_subject(session: Session, driver: Driver, workers: Sequence[Worker]) 
         clients=NodeClients(session.test, session.environment, driver, workers),
         recorder=session.recorder,
         success_table=session.observations.successes,
+        spares_old_keys=spares_old_keys,
     )
 
 

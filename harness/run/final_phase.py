@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
+
+from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.custom import run_custom_checks
+from splitbrain.harness.checks.findings import Findings, Recovery
+from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.outcome import combine_rounds
+from splitbrain.harness.checks.wanted import has_wanted
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.generator import nemesis
 from splitbrain.harness.nemesis import random_schedule
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.process import RestartFault
+from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.run import monitors
 from splitbrain.harness.run.actors import Actors, create_subject
+from splitbrain.harness.run.copies import Copies
 from splitbrain.harness.run.healing import heal, leave_only_lasting_faults
 from splitbrain.harness.run.recovery import examine
 from splitbrain.harness.run.recovery.exits import start_after_expected_exits
@@ -27,6 +34,8 @@ _MIN_UPTIME_S = 2.0
 """How long a node is watched after its last start. Many open a port before they load their data."""
 _MIN_SERVICE_S = 1.5
 """How long it is watched after its first answer, since the start alone may take longer than that."""
+_MAX_CHECKED_EVENTS = 20_000
+"""To check a longer history would take more time than is saved by knowing that the run has failed."""
 
 
 class FinalPhase:
@@ -35,9 +44,11 @@ class FinalPhase:
     The result of each examination is appended to the observations.
     """
 
-    def __init__(self, session: Session, actors: Actors) -> None:
+    def __init__(self, session: Session, actors: Actors, closing_faults: Sequence[str] = ()) -> None:
+        """`closing_faults` are the faults with which the run looks at every copy (`run.copies`)."""
         self._session = session
         self._actors = actors
+        self._closing_faults = closing_faults
         self._test = session.test
         self._cluster = session.cluster
         self._environment = session.environment
@@ -56,8 +67,27 @@ class FinalPhase:
     def _is_serving(self) -> bool:
         return not (self._healing.has_unhealed_fault or self._observations.after_healing[-1].findings.failures)
 
-    def _create_subject(self) -> Subject:
-        return create_subject(self._session, self._actors.driver, self._actors.workers)
+    @property
+    def has_closing_restart(self) -> bool:
+        """Whether `restart_and_examine` restarts a cluster that has recovered."""
+        has_restarts = any(fault.fault is RestartFault for fault in self._actors.faults)
+        return has_restarts and not self._session.has_ended_early()
+
+    @property
+    def has_deferred_reads(self) -> bool:
+        """Whether examinations read only a sample or wait only briefly, and leave the rest to the last one."""
+        return self._session.keys.preloaded is not None or self._create_subject().shortens_convergence
+
+    @property
+    def reads_every_copy(self) -> bool:
+        """Whether the run ends with `examine_every_copy`. Unless the user has asked for that, it needs a fault."""
+        if not self._closing_faults:
+            return False
+        return bool(self._test.closing_faults or recorded_faults(self._session.recorder.peek()))
+
+    def _create_subject(self, spares_old_keys: bool = False) -> Subject:
+        is_sparing = spares_old_keys and self._test.behaviour.has_obligations
+        return create_subject(self._session, self._actors.driver, self._actors.workers, is_sparing)
 
     # -- the steps of every round
 
@@ -69,10 +99,11 @@ class FinalPhase:
     async def heal(self) -> None:
         self._healing = await heal(self._session, self._actors)
 
-    async def examine(self) -> None:
+    async def examine(self, spares_old_keys: bool = False) -> None:
         """Examine the healed cluster, and record which nodes another process has killed."""
         observations = self._observations
-        recovery = await examine(self._create_subject(), self._healing, observations.after_healing, self._wants_audit)
+        subject = self._create_subject(spares_old_keys)
+        recovery = await examine(subject, self._healing, observations.after_healing, self._wants_audit)
         observations.recoveries.append(recovery)
         self._exits_before_last_read = len(self._cluster.exits.seen)
         # This is asked every time, since systemd forgets an exit when the closing restart starts the node.
@@ -83,15 +114,17 @@ class FinalPhase:
 
     async def restart_and_examine(self) -> None:
         """If the cluster has recovered and the test has restarts, restart once more and examine it again."""
-        has_restarts = any(fault.fault is RestartFault for fault in self._actors.faults)
-        if not has_restarts or not self.has_recovered or self._session.has_ended_early():
+        if not self.has_closing_restart or not self.has_recovered:
             return
         names = [ClockFault.name, RestartFault.name] if self._has_closing_skew() else [RestartFault.name]
         await self._actors.driver.drive(nemesis(random_schedule.closing_generator(names)))
-        await self.examine()
+        await self.examine(spares_old_keys=self.has_deferred_reads)
 
     def _has_closing_skew(self) -> bool:
         """Return whether the clocks are skewed during the closing restart."""
+        if self._test.closing_faults and not self._test.explore:
+            is_possible = any(fault.fault is ClockFault for fault in self._actors.faults)
+            return is_possible and ClockFault.name in self._test.list_closing_faults()
         if self._test.schedule is not None:
             return any(window.asked == ClockFault.closing for window in self._test.schedule)
         # The user must not have limited the skew, and the nodes must be back before it ends.
@@ -100,17 +133,77 @@ class FinalPhase:
 
     async def examine_deferred_keys(self) -> None:
         """Examine all keys if the cluster has recovered, but the reads so far had only a sample or a short wait."""
-        has_deferred_reads = self._session.keys.preloaded is not None or self._create_subject().shortens_convergence
-        if self.has_recovered and has_deferred_reads:
+        if self.has_recovered and self.has_deferred_reads:
             await self.examine_all_keys()
 
-    async def examine_all_keys(self) -> None:
+    async def examine_all_keys(self, spares_old_keys: bool = False) -> None:
         """Examine the keys of the preload and of all rounds."""
         keys = self._session.keys
         if keys.preloaded is not None:
             self._environment.say(f"reading all {len(keys.preloaded.acknowledged)} preloaded keys")
         keys.include_all_keys()
-        await self.examine()
+        await self.examine(spares_old_keys)
+
+    async def examine_every_copy(self) -> None:
+        """Unless the run has failed, read all keys under each leader and after a restart, and then examine them."""
+        keys = self._session.keys
+        if self.has_recovered and (keys.omits_earlier_rounds or keys.preloaded is not None):
+            await self.examine_all_keys(spares_old_keys=True)
+        if not self.has_recovered or self._has_violation():
+            return
+        keys.include_all_keys()
+        leadership = self._cluster.leadership
+        failovers = leadership.failovers
+        try:
+            await self._read_every_copy()
+        finally:
+            leadership.failovers = failovers  # a gate counts those under load, and no client has worked during these
+
+    async def _read_every_copy(self) -> None:
+        copies = Copies(self._session, self._create_subject(), self._actors.nemesis, self._closing_faults, self)
+        is_well = await copies.read_under_each_leader()
+        may_restart = RestartFault.name in self._closing_faults or self.has_closing_restart
+        if is_well and may_restart and not self._has_violation():
+            companions = [ClockFault.name] if self._has_closing_skew() else []
+            if await copies.restart_all(companions):
+                await copies.read_under_each_leader()
+
+        recoveries = self._observations.recoveries
+        findings = copies.summarize() + Findings(end_ns=self._environment.now_ns())
+        recovery = Recovery(findings=findings, round_number=self._session.keys.round_number)
+        if self._observations.after_healing[-1].findings.failures:
+            recoveries.insert(-1, recovery)  # the results describe the last examination, which has failed
+            return
+        recoveries.append(recovery)
+        await self.examine_all_keys()
+
+    async def recover(self) -> bool:
+        """See `Examiner`. The next examination reports a failure, without giving the cluster its time again."""
+        await self.heal()
+        if self._healing.has_unhealed_fault or self._healing.problem:
+            return False
+        if problem := await self._cluster.wait_healthy(self._test.recovery_limit_s):
+            self._healing = Healing(problem=problem, needs_whole_timeout=False)
+        return not problem
+
+    async def confirm_service(self) -> bool:
+        """See `Examiner`."""
+        await self.examine(spares_old_keys=True)
+        return self.has_recovered
+
+    def _has_violation(self) -> bool:
+        """Return whether the history is known to have the failure that the run looks for, or any."""
+        session = self._session
+        if session.has_ended_early():
+            return True
+        if len(session.recorder) > _MAX_CHECKED_EVENTS:
+            return False
+        limit_s = session.policy.prefix_budget.seconds or self._test.check_limit_s
+        hasty = replace(self._test, check_limit_s=limit_s)
+        check = check_history(hasty, session.recorder.events(), self._observations.main_phase_ends_ns, lambda: None)
+        if self._test.look_for:
+            return has_wanted(self._test.look_for, {"linearizable": check})
+        return check.verdict is Verdict.INVALID
 
     async def examine_after_late_exits(self) -> None:
         """Examine the cluster again if a node exits soon after its last start, although it had opened its port."""

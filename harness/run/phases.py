@@ -14,6 +14,7 @@ from __future__ import annotations
 from contextlib import closing
 
 from splitbrain.harness.run.actors import Actors, create_actors, probe_undisturbed_cluster
+from splitbrain.harness.run.copies import select_closing_faults
 from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.run.lifecycle import (
     Teardown,
@@ -41,7 +42,7 @@ async def run_phases(session: Session, source: RoundSource) -> None:
         await watch_cluster(session)
 
         actors = await create_actors(session)
-        final_phase = FinalPhase(session, actors)
+        final_phase = FinalPhase(session, actors, await select_closing_faults(session))
         with closing(actors.nemesis):
             # A test of the first start may need the very first update, so its source decides when to probe.
             if not session.test.tests_first_start:
@@ -65,12 +66,12 @@ async def _play_rounds(session: Session, source: RoundSource, actors: Actors, fi
             await source.play_round(actors)  # clients work while the nemesis injects faults
             await final_phase.examine_under_lasting_faults()
             await final_phase.heal()
-            await final_phase.examine()
+            await final_phase.examine(spares_old_keys=source.reads_keys_again(final_phase))
             for step in source.list_steps_after_round():  # such as a check of the history so far
                 await step(final_phase)
             if not source.needs_another_round():
                 break
             session.begin_next_round()
 
-    for step in source.list_closing_steps():  # such as one more restart, or an examination of the keys of all rounds
+    for step in source.list_closing_steps(final_phase):  # such as one more restart, or a look at every copy
         await step(final_phase)

@@ -21,6 +21,8 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failures.signature import LOSSES, Signature, signature_of
 from splitbrain.harness.nemesis.explicit_schedule import Schedule, schedule_from_history
+from splitbrain.harness.nemesis.history import list_closing_faults
+from splitbrain.harness.nemesis.impact import omit_closing
 from splitbrain.harness.nemesis.scenario import Scenario, join_rounds
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
@@ -80,6 +82,9 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
     """Return the artefact of a run; a run that was killed has no results."""
     if test.draws_preload and results is not None:
         test = msgspec.structs.replace(test, preload=results.preloaded)
+    if not test.closing_faults and (closing := list_closing_faults(events)):
+        # A schedule or a scenario that is made from this test has no profile, but must look at every copy too.
+        test = msgspec.structs.replace(test, closing_faults=",".join(closing))
     is_real_loss = results is not None and results.names_dirty_reads and first_signature(results) in LOSSES
     return Artefact(
         format=FORMAT,
@@ -97,7 +102,9 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
 
 def _join_recorded_rounds(results: Results | None) -> Scenario:
     """Return the steps of the last rounds. There are none if random faults followed the rounds."""
-    if results is None or not results.rounds or any(row.begin > results.rounds[-1].end for row in results.faults):
+    if results is None or not results.rounds:
+        return ()
+    if any(row.begin > results.rounds[-1].end for row in omit_closing(results.faults)):
         return ()
     rounds = [steps for steps, _ in groupby(played.steps for played in results.rounds if played.steps)]
     return join_rounds(rounds[-_MAX_REPLAYED_ROUNDS:])

@@ -29,7 +29,22 @@ _CALM = Script([Wait(0.5)])
 """What follows a first start: clients work briefly, to show that the cluster serves them."""
 
 
-class UndisturbedStart(ScriptedRounds):
+class _FirstStart(ScriptedRounds):
+    """The rounds on one of the many short-lived clusters of a run."""
+
+    def reads_keys_again(self, final_phase: FinalPhase) -> bool:
+        has_next_round = self._is_early_crash and self._session.workload.is_repeatable
+        return has_next_round or self._reads_every_copy(final_phase)
+
+    def _reads_every_copy(self, final_phase: FinalPhase) -> bool:
+        # A look at every copy takes longer than such a cluster lives, so the run would reach far fewer points.
+        return final_phase.reads_every_copy and bool(self._session.test.closing_faults)
+
+    def _has_more_scripts(self) -> bool:
+        return False  # the next script needs a new cluster
+
+
+class UndisturbedStart(_FirstStart):
     """The rounds on the first cluster. Only its first round may have a fault, after the cluster has formed."""
 
     async def _choose_script(self) -> Script:
@@ -38,11 +53,8 @@ class UndisturbedStart(ScriptedRounds):
             return _CALM
         return await self._scripts.choose_undisturbed_script(session.cluster) or _CALM
 
-    def _has_more_scripts(self) -> bool:
-        return False  # the next script needs a new cluster
 
-
-class CrashedStart(ScriptedRounds):
+class CrashedStart(_FirstStart):
     """The single round on a later cluster. Its script crashes the nodes before the cluster has formed."""
 
     def __init__(self, session: Session, scripts: ScriptSource, earlier: Sequence[RunObservations]) -> None:
@@ -114,6 +126,3 @@ class CrashedStart(ScriptedRounds):
     def list_steps_after_round(self) -> Sequence[FinalStep]:
         # A late exit must be seen now, so that the source of the scripts learns of a failure at its point.
         return (FinalPhase.examine_after_late_exits, *super().list_steps_after_round())
-
-    def _has_more_scripts(self) -> bool:
-        return False  # the next script needs a new cluster

@@ -142,6 +142,14 @@ class ScriptedRounds(RoundSource):
 
     # -- after each round
 
+    def reads_keys_again(self, final_phase: FinalPhase) -> bool:
+        # The faults of a later round may expose damage to these keys, and it is not yet known whether one follows.
+        may_continue = self._session.test.behaviour.has_obligations and self._session.workload.is_repeatable
+        return may_continue or self._reads_every_copy(final_phase)
+
+    def _reads_every_copy(self, final_phase: FinalPhase) -> bool:
+        return final_phase.reads_every_copy
+
     def list_steps_after_round(self) -> Sequence[FinalStep]:
         return (self._end_round, FinalPhase.run_custom_checks, self._check_round)
 
@@ -219,12 +227,15 @@ class ScriptedRounds(RoundSource):
 
     # -- after the last round
 
-    def list_closing_steps(self) -> Sequence[FinalStep]:
+    def list_closing_steps(self, final_phase: FinalPhase) -> Sequence[FinalStep]:
         if self._has_failed:
             return ()
         if self._accepts_no_updates:
             return (FinalPhase.examine_deferred_keys, FinalPhase.run_closing_audit)
-        # Each round has read only its own keys, but it may have destroyed the data of an earlier round.
-        has_earlier_keys = self._session.keys.omits_earlier_rounds
-        examine_keys = FinalPhase.examine_all_keys if has_earlier_keys else FinalPhase.examine_deferred_keys
+        examine_keys: FinalStep = FinalPhase.examine_deferred_keys
+        if self._reads_every_copy(final_phase):
+            examine_keys = FinalPhase.examine_every_copy
+        elif self._session.keys.omits_earlier_rounds or self.reads_keys_again(final_phase):
+            # Each round has read only its own keys, but it may have destroyed the data of an earlier round.
+            examine_keys = FinalPhase.examine_all_keys
         return (examine_keys, FinalPhase.examine_after_late_exits, FinalPhase.run_closing_audit)

@@ -48,6 +48,10 @@ class RoundSource(ABC):
     async def play_round(self, actors: Actors) -> None:
         """Run the main phase of the next round: the workload, under all faults except the lasting faults."""
 
+    @abstractmethod
+    def reads_keys_again(self, final_phase: FinalPhase) -> bool:
+        """Return whether the closing steps will read this round's keys, whose damage an update would hide."""
+
     def list_steps_after_round(self) -> Sequence[FinalStep]:
         """Return what follows the examination of each round."""
         return ()
@@ -59,7 +63,7 @@ class RoundSource(ABC):
         """Release what the rounds have needed."""
 
     @abstractmethod
-    def list_closing_steps(self) -> Sequence[FinalStep]:
+    def list_closing_steps(self, final_phase: FinalPhase) -> Sequence[FinalStep]:
         """Return what follows the last round. The order of these steps is part of the history of a seed."""
 
     async def find_successor(self, actors: Actors) -> RoundSource | None:

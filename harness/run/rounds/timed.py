@@ -44,10 +44,15 @@ class TimedRound(RoundSource):
         if session.has_ended_early() or test.max_operations or explicit_schedule.has_open_end(test.schedule or ()):
             observations.main_phase_ends_ns = [environment.now_ns()]
 
-    def list_closing_steps(self) -> Sequence[FinalStep]:
+    def reads_keys_again(self, final_phase: FinalPhase) -> bool:
+        return final_phase.reads_every_copy or final_phase.has_closing_restart or final_phase.has_deferred_reads
+
+    def list_closing_steps(self, final_phase: FinalPhase) -> Sequence[FinalStep]:
+        examinations: Sequence[FinalStep] = (FinalPhase.restart_and_examine, FinalPhase.examine_deferred_keys)
+        if final_phase.reads_every_copy:  # that has its own restart, and an earlier restart would repair the caches
+            examinations = (FinalPhase.examine_every_copy,)
         return (
-            FinalPhase.restart_and_examine,
-            FinalPhase.examine_deferred_keys,
+            *examinations,
             FinalPhase.examine_after_late_exits,
             FinalPhase.close_nemesis,
             FinalPhase.run_custom_checks,

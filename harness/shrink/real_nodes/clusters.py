@@ -21,6 +21,7 @@ from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.test import MAX_SEED, Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.nemesis.impact import omit_closing
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.replay.recurrence import confidence_interval
 from splitbrain.harness.run.files.nodes import remove_node_data
@@ -115,7 +116,7 @@ class FreshClusters:
         runs = self.failed_runs
         if best in runs:
             return best
-        return min(runs, key=lambda candidate: len(runs[candidate].results.faults), default=None)
+        return min(runs, key=lambda candidate: len(omit_closing(runs[candidate].results.faults)), default=None)
 
     def run(self, candidate: Candidate, test: Test, time_limit_s: float) -> Results:
         """Run `test` with the candidate's scenario and a new seed, say what happened, and return the results."""
@@ -133,11 +134,11 @@ class FreshClusters:
                 self.other_failures[str(other)] += 1
             shutil.rmtree(path, ignore_errors=True)
             return results
-        if len(results.faults) > self._max_faults:
+        if len(omit_closing(results.faults)) > self._max_faults:
             shutil.rmtree(path, ignore_errors=True)
             return results
         is_only_alike = signature.rule != self._target.signature.rule
-        size = count_counterexample(path, signature) or 0, len(results.faults), len(results.rounds or ())
+        size = count_counterexample(path, signature) or 0, len(omit_closing(results.faults)), len(results.rounds or ())
         # A hurried run comes last, since a correct system may fail its replay. Of equal runs, the latest is kept.
         rank = was_hurried, is_only_alike, *size
         runs = [FailedRun(test, path, results, rank), *filter(None, [self.failed_runs.get(candidate)])]
@@ -236,6 +237,8 @@ def list_notes(test: Test, search: ScenarioSearch, clusters: FreshClusters) -> l
     if best is not None and best.faults and (attempts := sum(score.attempts for score in scores)):
         failures = sum(score.failures for score in scores)
         notes.append(f"without faults, it failed in {failures} of {attempts} attempts; other faults may cause it too")
+    if test.closing_faults:
+        notes.append(f"each attempt ended with a look at every copy, with the faults {test.closing_faults}")
     notes += [
         f"a cluster of size {size} did not form, and was not tried again" for size in sorted(search.impossible_sizes)
     ]

@@ -32,7 +32,9 @@ def flags_of(command: str) -> set[str]:
 def example_of(name: str) -> object:
     """Return a valid value that is not the default."""
     option = OPTIONS[name]
-    return list(option.choices)[-1] if option.choices else "true" if name == "client" else option.kind(7)
+    if option.choices:
+        return list(option.choices)[-1]
+    return {"client": "true", "closing_faults": "transfer,restart"}.get(name) or option.kind(7)
 
 
 def test_every_option_has_its_flags():

@@ -1,0 +1,330 @@
+"""Whole runs that look at every copy in the end. `support.forwarding_server` describes the defects.
+
+Unless a test says otherwise, all nodes lose power once, n1 leads, and n3 has the defect from then on.
+"""
+
+import json
+import runpy
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.harness.checks.findings import MISSING_DATA_RULE
+from splitbrain.harness.checks.obligations import FAILED, LEADER, MET, NOT_TRIED, RESTART
+from splitbrain.harness.checks.points import find_last_hit
+from splitbrain.harness.environments.points import Point
+from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.replay.plan import build_replay_test
+from splitbrain.harness.run import final_phase
+from splitbrain.harness.run.copies import AFTER_RESTART, Copies
+from splitbrain.harness.run.recovery.leaders import order_keys
+from splitbrain.harness.stored_runs.artefact import read_artefact
+from splitbrain.harness.stored_runs.run import read_results
+from splitbrain.harness.testing.keywords import define_case
+from splitbrain.harness.testing.run import run_case, simulate
+from support.local_commands import run_command, run_test
+from support.preloaded import run_forked
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here"),
+]
+
+ADAPTERS = Path(__file__).parents[2] / "support" / "forwarding_store.py"
+STORE = f"{ADAPTERS}:ForwardingStore"
+NODES = ("n1", "n2", "n3")
+DEFAULTS = {"seed": 1, "nodes": 3, "rate": 50, "time_limit": 0.1, "recovery_timeout": 20, "revision": 6}
+
+
+@pytest.fixture
+def run_store(tmp_path):
+    """Return a function that runs the store. Its keywords are the store's settings and the options of a run."""
+
+    def run(adapter="ForwardingStore", **keywords):
+        options = {**DEFAULTS, "nemesis": "explore:power", **keywords}
+        settings = [f"{name}={options.pop(name)}" for name in ("defect", "victim", "witness") if name in options]
+        return run_case(
+            define_case(system=f"{ADAPTERS}:{adapter}", tuning=",".join(settings) or None, **options), tmp_path
+        )
+
+    return run
+
+
+@pytest.fixture
+def obligations(monkeypatch):
+    """The obligations of the latest look at every copy."""
+    latest = []
+    summarize = Copies.summarize
+
+    def record(copies):
+        findings = summarize(copies)
+        latest[:] = findings.obligations
+        return findings
+
+    monkeypatch.setattr(Copies, "summarize", record)
+    return latest
+
+
+@pytest.fixture
+def spared(monkeypatch):
+    """For each examination, whether it has spared the old keys."""
+    flags = []
+    examine = final_phase.examine
+
+    def record(subject, *arguments):
+        flags.append(subject.spares_old_keys)
+        return examine(subject, *arguments)
+
+    monkeypatch.setattr(final_phase, "examine", record)
+    return flags
+
+
+def list_closing(run):
+    return [row.fault for row in run.results.faults if row.is_closing]
+
+
+def list_leaders(obligations, outcome, kind=""):
+    wanted = (each for each in obligations if (each.topic, each.outcome, each.kind) == (LEADER, outcome, kind))
+    return tuple(node for each in wanted for node in each.nodes)
+
+
+def assert_struck(run, defect, node="n3"):
+    assert f"struck: {defect}\n" in (run.directory / node / "node.log").read_text(), run.reason
+
+
+def assert_failed(run, check):
+    assert list(run.results.failed_checks) == [check], run.reason
+
+
+# -- damage that no examination sees
+
+
+@pytest.mark.parametrize(
+    ("adapter", "defect", "victim"),
+    [
+        ("ForwardingStore", "memory", "n3"),
+        ("ForwardingStore", "disk", "n3"),
+        ("WithoutTransfer", "memory", "n3"),
+        ("WithoutTransfer", "disk", "n2"),
+        ("WithoutFailover", "disk", "n1"),
+    ],
+)
+def test_damage_to_one_copy_is_found(run_store, adapter, defect, victim):
+    run = run_store(adapter, defect=defect, victim=victim)
+    assert_failed(run, "linearizable")
+    assert_struck(run, defect, victim)
+    assert ("restart" in list_closing(run)) == (defect == "disk")
+
+
+def test_an_earlier_revision_does_not_look(run_store):
+    run = run_store(defect="memory", revision=5)
+    run.assert_valid()
+    assert not list_closing(run)
+
+
+@pytest.mark.parametrize("defect", ["no-start", "refuses-all"])
+def test_a_cluster_that_does_not_recover_from_a_closing_fault_fails(run_store, defect):
+    run = run_store(defect=defect, recovery_timeout=5)
+    assert "recovery" in run.results.failed_checks, run.reason
+    assert_struck(run, defect)
+    assert list_closing(run)
+
+
+def test_a_later_read_elsewhere_does_not_excuse_a_leader_that_lacks_data(run_store, obligations):
+    run = run_store(workload="set", defect="memory", victim="n2", recovery_timeout=5)
+    assert MISSING_DATA_RULE in [failure.violation.rule for failure in run.results.checks["recovery"].failures]
+    (failed,) = (each for each in obligations if each.outcome == FAILED)
+    assert failed.nodes == ("n2",)
+    assert failed.evidence.last_update
+
+
+def test_a_leader_may_lag_briefly_if_the_workload_allows_that(run_store):
+    run = run_store(workload="set", defect="lags")
+    run.assert_valid()
+    assert_struck(run, "lags")
+
+
+def test_a_key_that_only_one_leader_refuses_causes_a_warning(run_store, obligations):
+    run = run_store(defect="refuses-key", victim="n2", nemesis="explore:power,-restart")
+    run.assert_valid()
+    (failed,) = (each for each in obligations if each.outcome == FAILED)
+    assert failed.evidence.node == "n2"
+    assert "refuses-key" in failed.evidence.error
+    assert failed.problem in run.results.warnings["audit"]
+
+
+# -- correct stores, and the faults that they allow
+
+
+@pytest.mark.parametrize(
+    ("adapter", "nemesis", "faults"),
+    [
+        ("ForwardingStore", "explore:power", {"transfer", "restart"}),
+        ("WithoutTransfer", "explore:power", {"pause", "restart"}),
+        ("ForwardingStore", "explore:power,-transfer,-pause", {"partition", "restart"}),
+        ("WithoutTransfer", "explore:power,-pause,-partition", {"kill", "restart"}),
+        ("ForwardingStore", "explore:power,-restart", {"transfer"}),
+        ("ForwardingStore", "explore:elections,-kill", {"transfer"}),
+        ("InMemory", "explore:elections", {"transfer"}),
+    ],
+)
+def test_every_copy_is_read_with_the_faults_that_the_run_allows(run_store, obligations, adapter, nemesis, faults):
+    run = run_store(adapter, nemesis=nemesis)
+    run.assert_valid()
+    assert "audit" not in run.results.warnings
+    assert set(list_closing(run)) == faults
+    assert list_leaders(obligations, MET) == NODES
+    assert list_leaders(obligations, MET, AFTER_RESTART) == (NODES if "restart" in faults else ())
+    assert all(each.keys and not each.problem for each in obligations if each.topic == LEADER)
+
+
+def test_a_fixed_primary_is_only_restarted(run_store, obligations):
+    run = run_store("WithoutFailover")
+    run.assert_valid()
+    assert "audit" not in run.results.warnings
+    assert [(each.topic, each.outcome, each.nodes) for each in obligations] == [(RESTART, MET, NODES)]
+
+
+@pytest.mark.parametrize("adapter", ["ForwardingStore", "WithoutTransfer"])
+def test_a_node_that_never_leads_was_not_tried(run_store, obligations, adapter):
+    run = run_store(adapter, witness="n3")
+    run.assert_valid()
+    assert list_leaders(obligations, NOT_TRIED) == list_leaders(obligations, NOT_TRIED, AFTER_RESTART) == ("n3",)
+    assert run.results.warnings["audit"].count("n3") == 1
+
+
+def test_closing_faults_do_not_count_as_tested(run_store):
+    run = run_store()
+    assert {request.name for request in run.results.requests if request.kind == "fault" and request.count} == {"disk"}
+    assert read_results(run.directory).proven_faults().keys() == {"disk"}
+    assert {window.fault for window in run.schedule} == {"disk"}
+    assert run.results.failovers == 0
+    assert "actions" in run.results.omissions
+
+
+def test_no_crash_point_is_blamed_once_all_rounds_have_passed():
+    point = Point(node="n1", name="after sync log", path="log", time_ns=0)
+    crash = FaultRow(fault="kill", asked="kill", resolved="n1", begin=1, point=point)
+    closing = FaultRow(fault="restart", asked="restart", resolved="n1", begin=2, is_closing=True)
+    assert find_last_hit([crash], ()) is not None
+    assert find_last_hit([crash, closing], ()) is None
+
+
+# -- when it happens
+
+
+def test_nothing_follows_a_failed_round(run_store):
+    run = run_store(defect="memory", victim="n1")
+    assert_failed(run, "linearizable")
+    assert not list_closing(run)
+
+
+def test_nothing_follows_a_violation_under_random_faults(run_store):
+    run = run_store(defect="memory", victim="n1", nemesis="restart:all", time_limit=3, closing_faults="transfer")
+    assert_failed(run, "linearizable")
+    assert not list_closing(run)
+
+
+def test_a_run_without_faults_does_not_look(run_store, spared):
+    run = run_store(nemesis="explore:load", time_limit=1)
+    assert not run.results.faults
+    assert spared == [False]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"time_limit": 4},
+        {"nemesis": "restart", "time_limit": 3, "preload": 20},
+        {"nemesis": None, "scenario": ["start pause:one", "wait 200ms", "stop pause"], "time_limit": 2},
+        {"nemesis": "pause", "time_limit": 3, "closing_faults": "transfer,restart"},
+    ],
+)
+def test_only_the_last_examination_updates_old_keys(run_store, spared, options):
+    run_store(**options).assert_valid()
+    *earlier, last = spared
+    assert earlier
+    assert all(earlier)
+    assert not last
+
+
+def test_the_option_needs_known_faults_and_its_revision():
+    with pytest.raises(UsageError, match="--closing-faults"):
+        define_case(seed=1, closing_faults="wipe")
+    with pytest.raises(UsageError, match="--closing-faults"):
+        define_case(seed=1, closing_faults="restart", revision=5)
+    assert define_case(seed=1, closing_faults="restart").behaviour.reads_every_copy
+
+
+# -- the bounds
+
+
+def test_a_slow_leader_is_asked_for_only_some_keys(run_store, obligations):
+    run = run_store(defect="slow-reads", victim="n2", nemesis="explore:power,-restart")
+    run.assert_valid()
+    assert "audit" not in run.results.warnings
+    fast, slow, _ = obligations
+    assert slow.outcome == MET
+    assert 0 < slow.keys < fast.keys
+    assert str(fast.keys - slow.keys) in slow.problem
+    assert slow.problem in run.results.checks["recovery"].reason
+    to_slow, from_slow = (row.begin for row in run.results.faults if row.is_closing)
+    assert from_slow - to_slow < 1
+
+
+def test_the_keys_at_the_ends_and_around_faults_come_first():
+    writes = [Event(type="invoke", process=0, f="write", key=key, value=1, time=key * 10**9) for key in range(30)]
+    fault = Event(type="info", process=NEMESIS, f="start-kill", time=12 * 10**9)
+    keys = order_keys(define_case(seed=1, workload="register").new_workload(), [*writes, fault])
+    assert keys[:2] == [29, 0]
+    assert keys[8] == 12
+    assert sorted(keys) == list(range(30))
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 13))])
+def test_the_built_in_raft_passes(seed):
+    run = simulate(seed=seed, nemesis="explore", time_limit=5, revision=6)
+    run.assert_valid()
+    assert bool(list_closing(run)) == (run.results.profile != "load")
+
+
+# -- repeating a failure
+
+
+@pytest.mark.parametrize("defect", ["memory", "disk"])
+def test_the_scenario_of_a_replay_looks_at_every_copy_too(run_store, tmp_path, defect):
+    artefact = read_artefact(run_store(defect=defect).artefact)
+    scenario = build_replay_test(artefact, "local", 0)
+    assert scenario.scenario
+    replayed = run_case(replace(scenario, environment="sim"), tmp_path)
+    assert_failed(replayed, "linearizable")
+
+
+def test_an_exact_replay_has_the_same_history(run_store, tmp_path):
+    run = run_store(defect="memory")
+    replayed = run_case(build_replay_test(read_artefact(run.artefact), "sim", 0), tmp_path)
+    assert replayed.results.digest == run.results.digest
+
+
+@pytest.mark.slow
+def test_a_simulated_failure_can_be_shrunk(run_store, tmp_path):
+    run = run_store(defect="disk")
+    done = run_forked("shrink", run.directory, "--system", STORE, "--wall", 20, "--json", cwd=tmp_path)
+    assert json.loads(done.stdout)["after"], done.stderr
+
+
+@pytest.mark.local
+def test_a_failure_on_real_nodes_survives_replay_and_export(tmp_path):
+    options = "--nemesis explore:power --seed 1 --time-limit 0.1 --rate 50 --preload 0 --tuning defect=disk"
+    assert run_test(tmp_path, STORE, options)["verdict"] == "invalid"
+    assert run_command(tmp_path, "replay", "run", "--system", STORE).returncode == 1
+
+    run_command(tmp_path, "export", "run", "--system", STORE, "--live", "--pytest", "test_exported.py")
+    (exported,) = (value for name, value in runpy.run_path(tmp_path / "test_exported.py").items() if "test_" in name)
+    (marker,) = exported.pytestmark
+    assert marker.kwargs["closing_faults"] == "transfer,restart"
+    assert marker.kwargs["scenario"]
