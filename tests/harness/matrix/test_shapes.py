@@ -1,0 +1,144 @@
+"""Three laws of recovery hold for every shape of cluster, and for every workload that stores data.
+
+1. A correct system is valid.
+2. A harmed system is invalid, or has a warning about that harm.
+3. Adding a defect never improves a verdict.
+
+`support.shaped_rules` has the shapes and the defects, and `support.shaped_cases` runs one case by hand. Whether a
+system was harmed is decided from what its server has logged, and never from the audit, which is under test.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
+
+from splitbrain.harness.environments.sim.programs import support
+from support import shaped_cases as cases
+from support.shaped_cases import CELLS, PLAIN, STORING_WORKLOADS, Case, play
+from support.shaped_rules import DEFECTS, SHAPES
+
+needs_simulator = pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")
+
+
+def check_case(case, directory):
+    """Assert the first two laws, and return the outcome."""
+    outcome = play(case, directory)
+    broken_law = outcome.find_broken_law()
+    assert broken_law is None, f"{broken_law}: {outcome}\nin tests, run: python -m support.shaped_cases {case}"
+    return outcome
+
+
+def check_cell(cell, directory):
+    outcome = check_case(cell, directory)
+    assert outcome.taken.keys() == set(cell.flaws), f"the cell is vacuous: {outcome}"
+
+
+def check_added_flaw(case, flaw, directory):
+    before = check_case(case, directory)
+    after = check_case(replace(case, flaws=(*case.flaws, flaw)), directory)
+    # A flaw changes what the workload does, which may then overwrite a lost key before anything could have read it.
+    if not after.hidden_losses & set(before.harms):
+        assert after.rate_report([*before.harms, flaw]) >= before.rate_report(before.harms), f"{before}\n{after}"
+
+
+# -- the matrix
+
+SAMPLE = ["lock/leader/none", "log/partial/middle-lost"]
+
+
+@needs_simulator
+@pytest.mark.integration
+@pytest.mark.parametrize("name", SAMPLE)
+def test_the_laws_hold_in_a_sample(tmp_path, name):
+    check_cell(Case.parse(name), tmp_path)
+
+
+@needs_simulator
+@pytest.mark.slow
+@pytest.mark.rotated
+@pytest.mark.parametrize("cell", CELLS, ids=str)
+def test_the_laws_hold(tmp_path, cell):
+    check_cell(cell, tmp_path)
+
+
+# -- combinations
+
+
+@st.composite
+def draw_cases(draw, **options):
+    return cases.draw_case(lambda values: draw(st.sampled_from(values)), **options)
+
+
+@st.composite
+def draw_additions(draw):
+    case = draw(draw_cases(flaw_counts=[1]))
+    return case, draw(st.sampled_from(cases.list_addable_flaws(case)))
+
+
+def limit_examples(count):
+    # Each example takes seconds, so shrinking would outlast the test's timeout. A case is only one line anyway.
+    return settings(max_examples=count, phases=[Phase.generate])
+
+
+@needs_simulator
+@pytest.mark.integration
+@limit_examples(3)
+@given(case=draw_cases())
+def test_the_laws_hold_in_a_few_combinations(tmp_path_factory, case):
+    check_case(case, tmp_path_factory.mktemp("case"))
+
+
+@needs_simulator
+@pytest.mark.slow
+@limit_examples(40)
+@given(case=draw_cases())
+def test_the_laws_hold_in_many_combinations(tmp_path_factory, case):
+    check_case(case, tmp_path_factory.mktemp("case"))
+
+
+@needs_simulator
+@pytest.mark.integration
+@limit_examples(2)
+@given(addition=draw_additions())
+def test_a_few_added_defects_improve_no_verdict(tmp_path_factory, addition):
+    check_added_flaw(*addition, tmp_path_factory.mktemp("case"))
+
+
+@needs_simulator
+@pytest.mark.slow
+@limit_examples(15)
+@given(addition=draw_additions())
+def test_many_added_defects_improve_no_verdict(tmp_path_factory, addition):
+    check_added_flaw(*addition, tmp_path_factory.mktemp("case"))
+
+
+# -- what the cells cover
+
+PAIRS = [(shape, workload) for shape in (PLAIN, *SHAPES) for workload in STORING_WORKLOADS]
+
+
+def find_axes(cell):
+    return (cell.shapes or [PLAIN])[0], cell.workload
+
+
+def test_each_shape_meets_each_workload_with_and_without_a_defect():
+    correct = {find_axes(cell) for cell in CELLS if not cell.flaws}
+    broken = {find_axes(cell) for cell in CELLS if cell.flaws}
+    assert correct == broken == {pair for pair in PAIRS if cases.suits(*pair)}
+
+
+def test_each_defect_meets_each_shape_and_each_workload_that_it_can_harm():
+    covered = {(flaw, value) for cell in CELLS for flaw in cell.flaws for value in find_axes(cell)}
+    harmful = [(name, pair) for pair in PAIRS if cases.suits(*pair) for name in DEFECTS if cases.must_harm(name, *pair)]
+    assert covered == {(name, value) for name, pair in harmful for value in pair}
+    assert {name for name, _ in covered} == set(DEFECTS)
+
+
+@given(draw_cases())
+@settings(max_examples=20)
+def test_the_name_of_a_case_repeats_it(case):
+    assert Case.parse(str(case)) == case
