@@ -1,0 +1,225 @@
+"""Named examples of how recovery is judged. `matrix/test_shapes.py` tests the general laws on the same store.
+
+A case is written as `WORKLOAD/SHAPES/FLAWS`; see `support.shaped_cases`. The fault hits n2 of three nodes, and the
+flaws begin when n2 is back. With `has_one_error=False`, each error of the store names its cause.
+"""
+
+from functools import cache
+
+import pytest
+
+from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
+from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, NEW_KEY, OLD_KEY, ONE_NODE
+from splitbrain.harness.environments.sim.programs import support
+from support.shaped_cases import Case, play
+from support.shaped_rules import COMMON_ERROR, MAX_KEYS, NODES, VICTIM
+from support.sweeps import sweep
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here"),
+]
+
+DEAD_REPLICA = "register/any/dead-replica has_one_error=False"
+
+
+@pytest.fixture(scope="module")
+def run_store(tmp_path_factory):
+    """Return a function that plays a case. Runs are deterministic, so tests share them."""
+
+    @cache
+    def run(name):
+        outcome = play(Case.parse(name), tmp_path_factory.mktemp("case"))
+        # Otherwise a test could pass although the store has behaved like any other.
+        idle = {*outcome.case.shapes, *outcome.case.flaws} - {*outcome.struck, *outcome.taken}
+        assert idle <= {"declared-quota", "lagging"}, f"the case is vacuous: {outcome}"
+        return outcome
+
+    return run
+
+
+def list_failures(outcome, if_failed="invalid"):
+    return [each for each in outcome.unmet if each.outcome == FAILED and each.if_failed == if_failed]
+
+
+def find_failure(outcome, topic, if_failed="invalid"):
+    failures = [each for each in list_failures(outcome, if_failed) if each.topic == topic]
+    assert failures, f"{outcome}\n{outcome.unmet}"
+    return failures[0]
+
+
+def find_check(outcome):
+    return outcome.run.results.checks["recovery"]
+
+
+# -- correct clusters
+
+
+def test_a_shard_may_move_to_another_node(run_store):
+    outcome = run_store("register/moved/none moment_s=2 work_s=1")
+    assert outcome.run.verdict == "valid", outcome
+
+
+@pytest.mark.parametrize("shape", sweep(["leader", "hash"], few=1))
+def test_a_cluster_without_redirects_gets_a_verdict(run_store, shape):
+    outcome = run_store(f"register/{shape}/none rate=120")
+    assert outcome.run.verdict == "valid", outcome
+
+
+def test_a_replica_may_rejoin_as_a_standby_if_the_adapter_says_so(run_store):
+    outcome = run_store("register/standby/none")
+    assert outcome.run.verdict == "valid", outcome
+
+
+# -- quotas
+
+
+def test_a_run_stays_within_a_declared_quota(run_store):
+    outcome = run_store("register/declared-quota/none rate=120")
+    assert outcome.run.verdict == "valid", outcome
+    assert len({operation.key for operation in outcome.run.history}) <= MAX_KEYS
+    assert "declared-quota" not in outcome.struck
+    assert not outcome.unmet
+
+
+def test_an_undeclared_quota_only_warns_and_names_the_attribute(run_store):
+    outcome = run_store("register/quota/none rate=120")
+    assert outcome.run.verdict == "valid", outcome
+    find_failure(outcome, NEW_KEY, if_failed="warning")
+    assert "max_keys" in outcome.warnings["audit"]
+
+
+def test_a_store_that_can_create_no_key_is_invalid_and_the_reason_names_the_attribute(run_store):
+    outcome = run_store("register/any/no-new-keys")
+    assert outcome.run.verdict == "invalid", outcome
+    assert "max_keys" in outcome.run.reason
+
+
+# -- keys that no longer work
+
+
+def test_a_shard_that_stays_read_only_is_invalid(run_store):
+    outcome = run_store("register/any/third-read-only")
+    assert find_check(outcome).verdict == "invalid", outcome
+
+
+def test_ignored_deletes_are_invalid(run_store):
+    outcome = run_store("register/any/deletes-ignored")
+    assert outcome.run.verdict == "invalid", outcome
+
+
+def test_slower_reads_do_not_turn_a_late_recovery_valid(run_store):
+    for flaws in ("stall", "stall+drowsy"):
+        outcome = run_store(f"register/any/{flaws}")
+        assert find_check(outcome).verdict == "invalid", outcome
+
+
+# -- replicas that no longer work
+
+
+def test_a_dead_replica_is_invalid_and_the_reason_names_the_attribute(run_store):
+    outcome = run_store(DEAD_REPLICA)
+    assert outcome.run.verdict == "invalid", outcome
+    assert "may_rejoin_as_standby" in outcome.run.reason
+
+
+@pytest.mark.parametrize("shape", sweep(["witness", "late-joiner"], few=1))
+def test_a_node_that_did_not_serve_does_not_hide_a_dead_replica(run_store, shape):
+    outcome = run_store(f"register/{shape}/dead-replica")
+    assert outcome.run.verdict == "invalid", outcome
+    assert {each.nodes for each in list_failures(outcome)} == {(VICTIM,)}
+
+
+def test_a_deaf_node_keeps_the_signature_that_baselines_know(run_store):
+    earlier = find_check(run_store(f"{DEAD_REPLICA} revision=5")).identity
+    assert DEAF_NODE_RULE in earlier.rule
+    assert find_check(run_store(DEAD_REPLICA)).identity == earlier
+
+
+# -- eventual consistency
+
+
+@pytest.mark.parametrize("workload", sweep(["set", "eventual-register", "counter"], few=1))
+def test_a_replica_that_is_still_catching_up_is_unknown(run_store, workload):
+    outcome = run_store(f"{workload}/lagging/catching-up work_s=3")
+    assert outcome.run.verdict == "unknown", outcome
+    assert find_failure(outcome, CATCH_UP, if_failed="unknown").nodes == (VICTIM,)
+    assert not any(word in outcome.run.reason for word in ("lost", "missing"))
+
+
+@pytest.mark.parametrize("workload", sweep(["set", "eventual-register", "counter"], few=0))
+def test_a_replica_that_has_stopped_catching_up_is_invalid(run_store, workload):
+    outcome = run_store(f"{workload}/lagging/frozen work_s=3")
+    assert outcome.run.verdict == "invalid", outcome
+
+
+@pytest.mark.slow
+def test_an_eventual_store_that_ignores_all_updates_of_old_keys_is_reported(run_store):
+    # The store may order updates as it likes, but here none of the audit's updates of old keys has any effect.
+    outcome = run_store("eventual-register/any/old-ignored")
+    assert outcome.harms
+    assert outcome.find_broken_law() is None, outcome
+
+
+# -- evidence
+
+
+@pytest.mark.parametrize("workload", sweep(["cas-register", "register", "eventual-register"], few=1))
+def test_no_key_is_overwritten_unread(run_store, workload):
+    outcome = run_store(f"{workload}/any/none")
+    operations = [operation for operation in outcome.run.history if operation.status == "ok"]
+    end_ns = outcome.workload_end_ns
+    overwritten = set()
+    for update in operations:
+        if update.f == "read" or update.call_time < end_ns:
+            continue
+        earlier = [each for each in operations if each.key == update.key and each.return_time <= update.call_time]
+        last = max((each for each in earlier if each.f != "read"), key=lambda each: each.return_time, default=None)
+        if last is None:
+            continue
+        is_old = last.call_time < end_ns
+        reads = [each for each in earlier if each.f == "read" and each.call_time >= max(last.return_time, end_ns)]
+        readers = {outcome.run.test.find_node(read.process) for read in reads}
+        if is_old:
+            assert readers == set(NODES), f"{update} has replaced {last}"
+        else:
+            assert readers or update.f == "cas", f"{update} has replaced {last}"  # a cas shows what it replaces
+        overwritten.add(is_old)
+    assert overwritten == {True, False}, "the audit must overwrite both the workload's values and its own"
+
+
+def assert_evidence(outcome, evidence, defect):
+    assert f"because of {defect}" in evidence.error
+    assert evidence.last_update
+    reason = find_check(outcome).reason
+    assert evidence.error in reason
+    assert evidence.last_update in reason
+
+
+def test_an_unserved_key_is_reported_with_its_last_update_and_the_clients_error(run_store):
+    outcome = run_store("register/any/unreadable has_one_error=False")
+    evidence = find_failure(outcome, EVERY_KEY).evidence
+    assert evidence.key in {access.key for access in outcome.taken["unreadable"]}
+    assert_evidence(outcome, evidence, "unreadable")
+
+
+def test_a_read_only_key_is_reported_with_the_error_of_its_owner(run_store):
+    # The other two nodes refuse the key more often, but only because it is not theirs.
+    outcome = run_store("register/hash/old-read-only has_one_error=False")
+    evidence = find_failure(outcome, OLD_KEY).evidence
+    assert (evidence.node, evidence.key) in {(access.node, access.key) for access in outcome.struck["old-read-only"]}
+    assert_evidence(outcome, evidence, "old-read-only")
+
+
+@pytest.mark.slow
+def test_the_typical_error_is_the_systems_even_if_it_is_familiar(run_store):
+    # The harness fails some operations of streams by itself, and those errors are rarer than the store's only one.
+    outcome = run_store("feed/range/old-read-only")
+    assert COMMON_ERROR in find_failure(outcome, EVERY_KEY).evidence.error
+
+
+def test_a_dead_replica_is_reported_with_its_last_update_and_the_clients_error(run_store):
+    outcome = run_store(DEAD_REPLICA)
+    evidence = find_failure(outcome, ONE_NODE).evidence
+    assert evidence.node == VICTIM
+    assert_evidence(outcome, evidence, "dead-replica")
