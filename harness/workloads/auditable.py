@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 
 from msgspec.structs import replace
@@ -91,6 +91,25 @@ FindMissing = Callable[[Key, Any], Missing | None]
 """Returns what a key's state lacks, if anything. A malformed state lacks nothing, since the check reports that."""
 
 
+class Preparation:
+    """What a client does before it updates a key that a quota makes it use again. By default, it reads the key."""
+
+    is_needed_once = True
+
+    def __init__(self, build_read: Callable[[Key], Template | None]) -> None:
+        self._build_read = build_read
+
+    def list_steps(self, key: Key) -> Sequence[Template]:
+        read = self._build_read(key)
+        return [] if read is None else [read]
+
+    def has_worked(self, completion: Event) -> bool:
+        return completion.type == "ok"
+
+    def note_event(self, event: Event) -> None:
+        """Follow the history, if the steps depend on it."""
+
+
 class Auditable(Workload):
     """A workload that takes part in audits, if it `is_auditable`. The defaults suit one whose keys have a `read`."""
 
@@ -149,6 +168,14 @@ class Auditable(Workload):
         acknowledged = (event for event in updates if self.is_update(event) and self.shows_success(event))
         return list(dict.fromkeys(key for event in acknowledged for key in self.find_keys(event)))
 
+    def prepare_reuse(self, list_history: Callable[[], Iterable[Event]]) -> Preparation:
+        """Return what keeps an update of a used key from hiding a loss. `list_history` returns the events so far."""
+        return Preparation(self.build_read_before_reuse)
+
+    def build_read_before_reuse(self, key: Key) -> Template | None:
+        """Return a read that shows what an update may overwrite, or None if there is no need or no such read."""
+        return None if self.read_kind is None else Template(self.read_kind, key)
+
     def build_preload(self, key: int, value: int, thread: int) -> Template:
         """Return an update with which a client's `thread` stores data under a fresh key. No other key has `value`."""
         kind = next(kind for kind in self.list_kinds() if kind != self.read_kind)
@@ -166,6 +193,10 @@ class Auditable(Workload):
     def expect_updates(self, events: Sequence[Event]) -> FindMissing | None:
         """If reads may lag, return what tells whether one has caught up with these events."""
         return None
+
+    def expect_last_updates(self, events: Sequence[Event]) -> Mapping[Key, object]:
+        """If `check` lets any update of a key win, return what each key holds if the last of these updates does."""
+        return {}
 
 
 def expect_elements(acknowledged: Iterable[tuple[Key, object]]) -> FindMissing:

@@ -7,21 +7,21 @@ that it may hold. Otherwise a lock without leases would soon be held forever.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from random import Random
 
 from splitbrain.checkers import check, models
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.history import Event, History, Key
+from splitbrain.checkers.history import NEMESIS, Event, History, Key, Process
 from splitbrain.checkers.result import Result
 from splitbrain.harness.clients.base import Client, Indefinite, is_answer
 from splitbrain.harness.generator import Generator, Stagger, clients, operations, phases
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.workloads.auditable import Auditable, KeyProbe, NoSuccess, Perform, Probe, Turn
+from splitbrain.harness.workloads.auditable import Auditable, KeyProbe, NoSuccess, Perform, Preparation, Probe, Turn
 from splitbrain.harness.workloads.objects import ObjectWorkload
 from splitbrain.harness.workloads.pace import Pace
 from splitbrain.harness.workloads.retirement import KeyUse, retire_keys
@@ -62,6 +62,9 @@ class Lock(ObjectWorkload, Auditable):
                 await _perform_unless_refused(probe.perform, Template("release", probe.key, _owner(thread)))
             await probe.perform(acquire)
         await probe.perform(Template("release", probe.key, _owner(0)))
+
+    def prepare_reuse(self, list_history: Callable[[], Iterable[Event]]) -> Preparation:
+        return _Releases(list_history())
 
     def build_warm_up(self, unused_key: int) -> Template:
         return Template("release", unused_key, _owner(0))
@@ -112,6 +115,39 @@ class Lock(ObjectWorkload, Auditable):
     def check(self, history: History, budget: Budget) -> Result:
         has_tokens = any(type(op.result) is int and not op.echoed for op in history if op.f == "acquire")
         return check(history, models.fenced_lock() if has_tokens else models.lock(), budget=budget)
+
+
+class _Releases(Preparation):
+    """The preparation of a lock: everyone who may hold it releases it. The answers show whether it was forgotten."""
+
+    is_needed_once = False
+    """Another number with the same key may acquire the lock first, and would never release it."""
+
+    def __init__(self, history: Iterable[Event]) -> None:
+        super().__init__(lambda _: None)
+        self._owners: dict[Process, object] = {}
+        """The owner in each pending operation. A completion may have a token in its place."""
+        self._holders = defaultdict[Key, dict[object, None]](dict)
+        for event in history:
+            self.note_event(event)
+
+    def list_steps(self, key: Key) -> Sequence[Template]:
+        return [Template("release", key, owner) for owner in self._holders[key]]
+
+    def has_worked(self, completion: Event) -> bool:
+        return is_answer(completion)
+
+    def note_event(self, event: Event) -> None:
+        if event.process == NEMESIS:
+            return
+        if event.type == "invoke":
+            self._owners[event.process] = event.value
+            return
+        owner = self._owners.pop(event.process)
+        if event.f == "acquire" and event.type != "fail":
+            self._holders[event.key][owner] = None
+        elif event.f == "release" and is_answer(event):
+            self._holders[event.key].pop(owner, None)
 
 
 async def _perform_unless_refused(perform: Perform, operation: Template) -> bool:

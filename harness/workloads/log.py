@@ -108,6 +108,9 @@ class Log(Auditable):
     def generator(self, pace: Pace) -> Generator:
         return pace.per_key(lambda key: _AppendsAndPolls(key, pace.first_value(key)))
 
+    def build_read_before_reuse(self, key: Key) -> Template | None:
+        return None  # an append overwrites nothing
+
     def build_preload(self, key: int, value: int, thread: int) -> Template:
         return Template("append", key, f"v{value}")
 

@@ -59,6 +59,10 @@ class Set(ObjectWorkload, Deleting):
         ordinary = pace.spread(partial(self._generate_for_key, pace))
         return pace.staggered(WithDeletes(ordinary, self, pace, plan_item))
 
+    def build_read_before_reuse(self, key: Key) -> Template | None:
+        # An add overwrites nothing, and without readers the check would take a read for a final read.
+        return Template("read", key) if self.has_readers else None
+
     def reflects(self, state: object, update: Template) -> bool:
         # Removing an element that is there twice would hide that.
         return isinstance(state, list | tuple | set | frozenset) and list(state).count(update.value) == 1

@@ -507,6 +507,9 @@ class Feed(Watch):
     is_auditable = True
     read_kind = "watch"
 
+    def build_read_before_reuse(self, key: Key) -> Template | None:
+        return None  # the streams see every update
+
     async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
         """Only see that the node serves the key. Streams have read each node's whole log as they caught up."""
         await _perform_on_any_client(perform, Template("watch", key, [RESTLESS, 0]))

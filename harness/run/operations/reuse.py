@@ -10,80 +10,17 @@ acquire it. If the preparation fails, the update is not invoked, and the generat
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import NEMESIS, Event, Key, Process
-from splitbrain.harness.clients.base import is_answer
+from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.generator import Context, Generator, Step, Template, Thread, thread_of
 from splitbrain.harness.run.operations.quota import KeyQuota
 from splitbrain.harness.workloads.auditable import Auditable
 from splitbrain.harness.workloads.base import HasStreamReads
-from splitbrain.harness.workloads.lock import Lock
-from splitbrain.harness.workloads.log import Log
-from splitbrain.harness.workloads.set import Set
-from splitbrain.harness.workloads.transactions import TransactionWorkload
-
-
-class _Reads:
-    """The preparation of a key by a read, if the workload has a suitable one."""
-
-    is_needed_once = True
-
-    def __init__(self, workload: Auditable) -> None:
-        self._workload = workload
-
-    def list_steps(self, key: Key) -> Sequence[Template]:
-        workload = self._workload
-        if isinstance(workload, TransactionWorkload):
-            return [Template("txn", None, [[workload.read, key, None]])]
-        # Logs and sets overwrite nothing. A poll may be empty, and `set` would take this read for a final one.
-        if isinstance(workload, Log) or (isinstance(workload, Set) and not workload.has_readers):
-            return []
-        if workload.read_kind is None or workload.read_kind in _list_stream_reads(workload):
-            return []
-        return [Template(workload.read_kind, key)]
-
-    def has_worked(self, completion: Event) -> bool:
-        return completion.type == "ok"
-
-    def note_event(self, event: Event) -> None:
-        """A read does not depend on the history."""
-
-
-class _Releases:
-    """The preparation of a lock: everyone who may hold it releases it. The answers show whether it was forgotten."""
-
-    is_needed_once = False
-    """Another number with the same key may acquire the lock first, and would never release it."""
-
-    def __init__(self, history: Iterable[Event]) -> None:
-        self._owners: dict[Process, object] = {}
-        """The owner in each pending operation. A completion may have a token in its place."""
-        self._holders = defaultdict[Key, dict[object, None]](dict)
-        for event in history:
-            self.note_event(event)
-
-    def list_steps(self, key: Key) -> Sequence[Template]:
-        return [Template("release", key, owner) for owner in self._holders[key]]
-
-    def has_worked(self, completion: Event) -> bool:
-        return is_answer(completion)
-
-    def note_event(self, event: Event) -> None:
-        if event.process == NEMESIS:
-            return
-        if event.type == "invoke":
-            self._owners[event.process] = event.value
-            return
-        owner = self._owners.pop(event.process)
-        if event.f == "acquire" and event.type != "fail":
-            self._holders[event.key][owner] = None
-        elif event.f == "release" and is_answer(event):
-            self._holders[event.key].pop(owner, None)
 
 
 class _Call(Struct):
@@ -106,9 +43,10 @@ class WithinQuota:
         self._generator = generator
         self._workload = workload
         self._quota = quota
-        self._preparation = _Releases(list_history()) if isinstance(workload, Lock) else _Reads(workload)
+        self._preparation = workload.prepare_reuse(list_history)
         # The final phase continues only the streams of the newest key, so that key has to stay the current one.
-        self._prefers_last_key = any(f in workload.calls for f in _list_stream_reads(workload))
+        stream_reads = workload.stream_reads if isinstance(workload, HasStreamReads) else ()
+        self._prefers_last_key = any(f in workload.calls for f in stream_reads)
         self._keys: dict[Key, Key] = {}
         """The key of each number."""
         self._unprepared: set[Key] = set()
@@ -193,7 +131,3 @@ class WithinQuota:
         if completion.type == "ok" and self._workload.is_update(operation):
             self._unprepared.difference_update(self._workload.find_keys(operation))
         self._generator = self._generator.update(context, completion)
-
-
-def _list_stream_reads(workload: Auditable) -> Sequence[str]:
-    return list(workload.stream_reads) if isinstance(workload, HasStreamReads) else []

@@ -16,7 +16,7 @@ from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRI
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.run.recovery import convergence, health, keys, kinds, reads, samples, updates
 from splitbrain.harness.run.recovery.attempts import Attempt
-from splitbrain.harness.run.recovery.catch_up import wait_for_replicas
+from splitbrain.harness.run.recovery.catch_up import wait_for_last_updates, wait_for_replicas
 from splitbrain.harness.run.recovery.probes import Probes
 from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.recovery.retries import OpenObligation, meet
@@ -83,7 +83,7 @@ class _Audit:
         workload = self._workload
         obligations = kinds.list_required_kinds(probes)
         if workload.read_kind is not None and workload.expect_updates(()) is None:  # one read shows all there is
-            obligations += samples.list_first_old_key(probes, workload.list_stored_keys(self._events_before))
+            obligations += samples.list_first_old_key(probes, probes.stored_keys)
         obligations += samples.list_new_keys(probes)
         obligations += kinds.list_sizes(probes, workload.list_largest_updates(self._events_before))
         obligations += kinds.list_expected_kinds(probes)
@@ -127,6 +127,10 @@ class _Audit:
         await replicas.read_through_every_node(updated)
         if self._has_passed:
             await self._meet(reads.list_refused_reads(subject, replicas, self._list_unblamed_nodes(), updated))
+        if self._has_passed:
+            self._outcomes += await wait_for_last_updates(
+                subject, attempt, replicas, subject.recorder.peek(first_index)
+            )
 
     def _list_unblamed_nodes(self) -> list[str]:
         blamed = {

@@ -6,6 +6,7 @@ whose answers still change by then may only be slow, and the run cannot say that
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from functools import partial
 
@@ -13,7 +14,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.checks.findings import MISSING_DATA_RULE
-from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, Obligation
+from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, OLD_KEY, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.clock import LAST_TRIES_S
@@ -40,6 +41,33 @@ async def wait_for_replicas(
     if find_missing is None or subject.audited.read_kind is None:
         return []
     return await _CatchUp(subject, attempt, replicas, keys, find_missing).wait(deadline_s)
+
+
+async def wait_for_last_updates(
+    subject: Subject, attempt: Attempt, replicas: ReplicaReads, events: Sequence[Event]
+) -> list[Obligation]:
+    """Wait until each key shows its last update among the events, if the check of the history does not require that.
+
+    A failure is only a warning. An earlier update may win, for example with a timestamp from a clock that was ahead.
+    """
+    expected = subject.audited.expect_last_updates(events)
+    timer = attempt.clock.start_convergence_timer()
+
+    def is_unchanged(key: Key) -> bool:
+        answers = replicas.find_answers(key)
+        return bool(answers) and expected[key] not in answers.values()
+
+    while (unchanged := list(filter(is_unchanged, expected))) and not timer.has_expired:
+        if await attempt.is_interrupted():
+            return []
+        await subject.clients.back_off(timer.began_s)
+        await replicas.read_again(unchanged, math.inf)
+    if not unchanged:
+        return []
+    problem = f"{len(unchanged)} of {len(expected)} old keys do not show their last update"
+    problem += ", which is damage unless an earlier update may win"
+    evidence = gather_for_key(subject, unchanged[0], ())
+    return [Obligation(topic=OLD_KEY, outcome=FAILED, if_failed="warning", problem=problem, evidence=evidence)]
 
 
 class _CatchUp:

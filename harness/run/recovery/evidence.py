@@ -62,9 +62,13 @@ def _choose_typical(subject: Subject, refusals: Sequence[Refusal], last_server: 
     counts = Counter(blur_error(refusal.error) for refusal in refusals)
     proofs = None if subject.success_table is None else subject.successes.proofs
 
-    def rank(refusal: Refusal) -> tuple[bool, bool, int, bool]:
+    # The owner of a key is one node among all that refuse it. An error that is much rarer still is an accident.
+    min_count = max(counts.values()) / (2 * len(subject.test.nodes))
+
+    def rank(refusal: Refusal) -> tuple[bool, bool, bool, int, bool]:
+        count = counts[blur_error(refusal.error)]
         is_unusual = proofs is None or not proofs.is_usual(refusal.error)
-        return is_unusual, not refusal.prepares, counts[blur_error(refusal.error)], refusal.node == last_server
+        return count >= min_count, is_unusual, not refusal.prepares, count, refusal.node == last_server
 
     return max(refusals, key=rank)
 

@@ -84,12 +84,18 @@ class _OfKind(OpenObligation):
         """Return keys that the nodes have served. Faults harm new keys and compaction old keys, so others are first."""
         proofs = self._subject.successes.proofs
         keys = list(dict.fromkeys(key for node in self.nodes for key in proofs.list_served_keys(self._kind, node)))
+        if self._kind == self._subject.audited.key_delete_kind:
+            keys = self._list_stored_keys() or keys  # under a full quota, a deleted key cannot be prepared again
         keys = keys or self._subject.audited.keys(self._subject.keys.list_events())
         if not keys:
             return []
         # The oldest keys come early all the same, since the nodes have proved themselves on those keys.
         positions = [len(keys) // 3, 2 * len(keys) // 3, *range(min(len(keys), len(self._subject.test.nodes)))]
         return list(dict.fromkeys([*(keys[position] for position in positions), *reversed(keys)]))
+
+    def _list_stored_keys(self) -> list[Key]:
+        proofs = self._subject.successes.proofs
+        return [key for key in self._probes.stored_keys if any(proofs.has_served_key(node, key) for node in self.nodes)]
 
     async def try_once(self, this: Try) -> bool:
         if self._is_met_already():

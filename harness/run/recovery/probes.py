@@ -128,6 +128,11 @@ class Probes:
         self._states.update(dict.fromkeys(keys))
         return keys
 
+    @cached_property
+    def stored_keys(self) -> list[Key]:
+        """The keys in the scope that held data when this was first asked."""
+        return self._workload.list_stored_keys(self.subject.keys.list_events())
+
     def list_succeeded(self, kind: str) -> list[Node]:
         """Return the nodes at which the kind has succeeded during this series."""
         return self.subject.successes.list_nodes(kind, self.first_index)

@@ -13,7 +13,7 @@ NODES = ("n1", "n2", "n3")
 
 
 def prove(steps):
-    """Return the proofs after operations that do not overlap. A step is a fault, or a node, `f`, a key and an outcome."""
+    """Return the proofs after operations that do not overlap. A step is a fault, or (node, f, key, outcome)."""
     test = define_case(seed=1, nodes=3, concurrency="3", workload="register", nemesis="none")
     rows = []
     for step in steps:
