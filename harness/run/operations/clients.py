@@ -47,10 +47,13 @@ class NodeClients:
         """Return the thread for the node's operations, where one is enough."""
         return self.list_threads(node)[0]
 
-    async def perform(self, thread: int, operation: Template) -> Event:
-        """Return the completion of the operation, as the history has it. Raises `NoSuccess` unless it is `ok`."""
+    async def wait_until_free(self, thread: int) -> None:
         while thread in self._busy:
             await self._runtime.sleep(_BUSY_POLL_S)
+
+    async def perform(self, thread: int, operation: Template) -> Event:
+        """Return the completion of the operation, as the history has it. Raises `NoSuccess` unless it is `ok`."""
+        await self.wait_until_free(thread)
         if self._is_cancelled:
             raise EnvironmentFailure("the run was interrupted")
         self._busy.add(thread)

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.findings import Findings, report_doubt, report_obligations
-from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, ONE_NODE, READS, Obligation
+from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, OLD_KEY, ONE_NODE, READS, Obligation
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.run.recovery import convergence, health, keys, kinds, reads, samples, updates
 from splitbrain.harness.run.recovery.attempts import Attempt
@@ -45,8 +45,8 @@ class _Audit:
     async def run(self) -> Findings:
         subject = self._subject
         attempt = self._attempt
-        answering = await updates.warm_up(subject)
         await self._try_first_operations()
+        answering = await updates.warm_up(subject)
         attempt.keep(await updates.read_by_updating(subject, attempt, answering))
         await self._meet([reads.EveryKey(subject, attempt, keys.FinalOperations.of_attempt(subject, attempt))])
         if self._findings.unserved_keys or await attempt.is_interrupted():
@@ -104,7 +104,9 @@ class _Audit:
     async def _update_old_keys(self, replicas: ReplicaReads) -> None:
         subject = self._subject
         attempt = self._attempt
-        if not convergence.may_overwrite(subject, replicas):
+        if not await self._may_overwrite(replicas):
+            problem = "no old keys were updated, since that could hide whether their replicas converge"
+            self._outcomes.append(Obligation(topic=OLD_KEY, outcome=NOT_TRIED, problem=problem))
             return
         stored = self._workload.list_stored_keys(subject.keys.list_events())
         old = set(self._workload.keys(self._events_before))
@@ -131,6 +133,12 @@ class _Audit:
             self._outcomes += await wait_for_last_updates(
                 subject, attempt, replicas, subject.recorder.peek(first_index)
             )
+
+    async def _may_overwrite(self, replicas: ReplicaReads) -> bool:
+        if convergence.may_overwrite(self._subject, replicas):
+            return True
+        await self._wait_for_own_updates(replicas)  # the first probes may be all that is still on its way
+        return self._has_passed and convergence.may_overwrite(self._subject, replicas)
 
     def _list_unblamed_nodes(self) -> list[str]:
         blamed = {

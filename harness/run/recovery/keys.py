@@ -166,6 +166,9 @@ class FinalOperations:
             return bool(self._exits.list_exited(exit_count))
 
         present = set(self._test.client_nodes).difference(cluster.damaged.absent)
+        if self._test.behaviour.has_obligations:
+            # Each node has been probed by now, and a follower that hangs would use up the time.
+            present.intersection_update(self.list_answering_nodes())
         generator = workload.catch_up_generator(self._build_pace(), limit_s)
         await self._driver.drive(Until(has_exit, _restrict(generator, self._test.list_threads(present))))
 

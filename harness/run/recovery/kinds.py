@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import product
 
 from msgspec.structs import replace
 
@@ -100,16 +101,17 @@ class _OfKind(OpenObligation):
     async def try_once(self, this: Try) -> bool:
         if self._is_met_already():
             return True
-        for key in self._choose_keys(this):
-            for node in (node for node in self._probes.rank_nodes(self._kind) if node in self.nodes):
-                refusal = await self._probes.probe(self._kind, key, node, this, self.value)
-                if refusal is None:
-                    self._server = node
-                    return True
-                self._refusals.append(refusal)
-                self._is_refused |= this.is_last and not refusal.prepares
-                if this.must_stop():
-                    return False
+        nodes = [node for node in self._probes.rank_nodes(self._kind) if node in self.nodes]
+        pairs = product(self._choose_keys(this), nodes)
+        for key, node in sorted(pairs, key=lambda pair: self._probes.is_hanging(self._kind, pair[1])):
+            refusal = await self._probes.probe(self._kind, key, node, this, self.value)
+            if refusal is None:
+                self._server = node
+                return True
+            self._refusals.append(refusal)
+            self._is_refused |= this.is_last and not refusal.prepares
+            if this.must_stop():
+                break
         return False
 
     def _is_met_already(self) -> bool:

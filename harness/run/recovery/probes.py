@@ -11,6 +11,7 @@ from functools import cached_property, partial
 from itertools import count, islice, repeat
 
 from splitbrain.checkers.history import Event, Key
+from splitbrain.harness.checks.coverage import is_timeout_error
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
 from splitbrain.harness.run.recovery.evidence import Refusal
@@ -53,7 +54,7 @@ class _Probe:
 
     async def perform(self, operation: Template) -> Event:
         kind = self._workload.find_kind(operation)
-        completion = await self._probes.perform(self._choose_node(kind), operation)
+        completion = await self._probes.perform(self._choose_node(kind), self._this, operation)
         self.has_succeeded |= kind == self.kind and self._workload.shows_success(completion)
         return completion
 
@@ -104,6 +105,8 @@ class Probes:
         self._busy: set[Key] = set()
         self._silent: set[Node] = set()
         """The nodes that have refused a read, and have no duty to read."""
+        self._timeouts: dict[tuple[Node, bool], Event] = {}
+        """The completion of a node's latest update (True) or read (False), if that has timed out."""
 
     # -- kinds, keys and nodes
 
@@ -138,9 +141,16 @@ class Probes:
         return self.subject.successes.list_nodes(kind, self.first_index)
 
     def rank_nodes(self, kind: str) -> list[Node]:
-        """Return the nodes by how recently the kind has succeeded there."""
+        """Return the nodes by how recently the kind has succeeded there. Nodes that hang are last."""
         ranked = dict.fromkeys([*self.subject.successes.list_nodes(kind), *self.nodes])
-        return [node for node in ranked if node in self.nodes]
+        return sorted((node for node in ranked if node in self.nodes), key=partial(self.is_hanging, kind))
+
+    def is_hanging(self, kind: str, node: Node) -> bool:
+        """Return whether the node's latest operation of such a kind has timed out.
+
+        Some followers never answer. The wait for them must not give the other nodes more time to recover.
+        """
+        return (node, kind not in self._workload.reads) in self._timeouts
 
     def slow_down(self, pause_s: float) -> None:
         """Pause before each operation from now on, at least twice as long as so far."""
@@ -172,15 +182,27 @@ class Probes:
         node = self.subject.test.find_node(completion.process)
         return Refusal(node, str(failure), prepares=self._workload.find_kind(completion) != kind)
 
-    async def perform(self, node: Node, operation: Template) -> Event:
-        """Perform one operation at the node. Raises `NoSuccess`."""
+    async def perform(self, node: Node, this: Try, operation: Template) -> Event:
+        """Perform one operation at the node. Raises `NoSuccess`.
+
+        Before the last tries, a node that has just timed out is not asked again for as long as that took.
+        """
         if self._pause_s:
             await self.subject.cluster.environment.sleep(self._pause_s)
         is_update = self._workload.find_kind(operation) not in self._workload.reads
+        thread = self._clients.find_thread(node)
+        await self._clients.wait_until_free(thread)
+        timeout = self._timeouts.get((node, is_update))
+        if timeout is not None and not this.is_last and self._is_recent(timeout):
+            raise NoSuccess(timeout)
+
+        self._timeouts.pop((node, is_update), None)
         updated = self._workload.find_keys(operation) if is_update else ()
         try:
-            completion = await self._clients.perform(self._clients.find_thread(node), operation)
+            completion = await self._clients.perform(thread, operation)
         except NoSuccess as failure:
+            if is_timeout_error(failure.completion.error):
+                self._timeouts[node, is_update] = failure.completion
             if failure.completion.type == "info":
                 self.updated_keys.update(dict.fromkeys(updated))
             raise
@@ -189,6 +211,9 @@ class Probes:
             self._states.pop(key, None)
             self.has_created_key |= key in self._new_keys
         return completion
+
+    def _is_recent(self, completion: Event) -> bool:
+        return self.subject.now_ns() - completion.time < self.subject.test.operation_timeout_s * 1e9
 
     # -- the reads before an update
 
@@ -201,13 +226,13 @@ class Probes:
             self._states[key] = await self._read_everywhere(read_kind, key, this)
             self._known.add(key)
         elif key not in self._states:
-            self._states[key] = await self._read_anywhere(read_kind, key, node)
+            self._states[key] = await self._read_anywhere(read_kind, key, node, this)
         return self._states[key]
 
-    async def _read_anywhere(self, read_kind: str, key: Key, preferred: Node) -> object:
+    async def _read_anywhere(self, read_kind: str, key: Key, preferred: Node, this: Try) -> object:
         refusals = []
         for node in dict.fromkeys([preferred, *self.rank_nodes(read_kind)]):
-            answer = await self._read(key, node)
+            answer = await self._read(key, this, node)
             if not isinstance(answer, Refusal):
                 return answer
             refusals.append(answer)
@@ -219,7 +244,7 @@ class Probes:
         replicas = [node for node in self.subject.list_bound_nodes() if proofs.is_replica(read_kind, node)]
         readers = {*replicas, *self.list_succeeded(read_kind)}
         asked = [node for node in self.nodes if this.is_last or node in readers or node not in self._silent]
-        answers = await self._clients.on_all(asked or self.nodes, partial(self._read, key))
+        answers = await self._clients.on_all(asked or self.nodes, partial(self._read, key, this))
 
         refusals = [answer for answer in answers.values() if isinstance(answer, Refusal)]
         states = {node: answer for node, answer in answers.items() if not isinstance(answer, Refusal)}
@@ -247,9 +272,9 @@ class Probes:
     def _find_missing(self) -> FindMissing | None:
         return self._workload.expect_updates(self.subject.keys.list_events())
 
-    async def _read(self, key: Key, node: Node) -> object:
+    async def _read(self, key: Key, this: Try, node: Node) -> object:
         """Return the node's answer, or a `Refusal`."""
         try:
-            return await self._workload.read_state(key, partial(self.perform, node), None)
+            return await self._workload.read_state(key, partial(self.perform, node, this), None)
         except NoSuccess as failure:
             return Refusal(node, str(failure), prepares=True)

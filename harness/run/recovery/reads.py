@@ -18,6 +18,7 @@ from splitbrain.harness.run.recovery.keys import FinalOperations
 from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.recovery.retries import OpenObligation, Try
 from splitbrain.harness.run.recovery.subject import Subject
+from splitbrain.harness.run.recovery.updates import build_warm_up, warm_up_threads
 
 
 class EveryKey(OpenObligation):
@@ -29,6 +30,7 @@ class EveryKey(OpenObligation):
         self._clock = attempt.clock
         self._operations = operations
         self._first_index = len(subject.recorder)
+        self._warm_up = build_warm_up(subject)
         self._keys = operations.list_keys()
         self._unserved = self._keys
         self._refused: list[Key] = []
@@ -63,6 +65,7 @@ class EveryKey(OpenObligation):
                 await self._request(self._unserved, threads, end_ns)
 
     async def _request(self, keys: Sequence[Key], threads: Collection[int], end_ns: int | None = None) -> None:
+        await warm_up_threads(self._subject, self._warm_up, threads)
         await self._operations.request(keys, threads, end_ns)
         self._unserved = self._subject.workload.unserved(self._keys, self._subject.recorder.events(self._first_index))
         self.progress = len(self._keys) - len(self._unserved)

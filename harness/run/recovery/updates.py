@@ -7,7 +7,7 @@ nodes therefore take turns to update each key, such that each node has to give a
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from itertools import count
 
@@ -16,6 +16,7 @@ from splitbrain.harness.checks.findings import Findings, report_obligations, rep
 from splitbrain.harness.checks.obligations import MORE_TIME_ADVICE, NOT_TRIED, READS, Obligation
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.generator import Template
 from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.subject import Subject
@@ -32,19 +33,26 @@ def _select_workload(subject: Subject) -> ReadsByUpdating | None:
     return workload if is_due and isinstance(workload, ReadsByUpdating) else None
 
 
+def build_warm_up(subject: Subject) -> Template | None:
+    """Return an operation whose errors explain no loss, or None if the workload needs no warm-up."""
+    workload = _select_workload(subject)
+    return None if workload is None else workload.build_warm_up(subject.keys.find_idle_key())
+
+
 async def warm_up(subject: Subject) -> list[Node]:
-    """Let each client meet the errors that faults have left for it, on a key where they explain no loss.
+    """Let each client meet the errors that faults have left for it, and return the nodes that have answered.
 
     The first operation on a connection that a fault has broken is indeterminate, and an indeterminate dequeue excuses
-    a lost element.
-
-    Returns the nodes that have answered. There are none if the workload needs no warm-up.
+    a lost element. The same goes for a connection that the server has closed because it was idle.
     """
-    workload = _select_workload(subject)
-    if workload is None:
+    return await warm_up_threads(subject, build_warm_up(subject), range(subject.test.concurrency))
+
+
+async def warm_up_threads(subject: Subject, operation: Template | None, threads: Collection[int]) -> list[Node]:
+    """Do what `warm_up` does for these threads, with the result of `build_warm_up`."""
+    if operation is None:
         return []
     clients = subject.clients
-    operation = workload.build_warm_up(subject.keys.find_idle_key())
     deadline_s = clients.now_s() + subject.test.operation_timeout_s
     answering: set[Node] = set()
 
@@ -61,7 +69,7 @@ async def warm_up(subject: Subject) -> list[Node]:
                 return
 
     with subject.recorder.probing():
-        await clients.on_all(range(subject.test.concurrency), repeat_until_answered)
+        await clients.on_all(list(threads), repeat_until_answered)
     return [node for node in subject.test.nodes if node in answering]
 
 

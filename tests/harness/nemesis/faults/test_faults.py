@@ -44,6 +44,7 @@ def test_a_request_has_a_field_for_each_choice_and_parameter(fault):
     assert {field.name for field in fields(fault)} == {
         "draw",
         "nodes",
+        "is_closing",
         "at",
         *fault.choices,
         *fault.parameters,
