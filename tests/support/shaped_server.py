@@ -258,7 +258,9 @@ class Cluster:
         kinds = {access.kind for access in self._served}
         if old_keys and self._workload != "lock" and "queue" not in self._workload:
             kinds.add(READ_KINDS.get(self._workload, "read"))
-        wanted = [(kind, key) for key in old_keys for kind in sorted(kinds)]
+        # A free lock holds no data, but must still work.
+        keys = self._data.list_keys() if self._workload == "lock" else old_keys
+        wanted = [(kind, key) for key in keys for kind in sorted(kinds)]
         if old_keys and self._shape.has_room():
             wanted += [(kind, UNUSED_KEY) for kind in sorted(kinds - {*rules.READS, *rules.REMOVALS})]
 
