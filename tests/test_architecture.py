@@ -420,7 +420,7 @@ def test_a_run_prints_only_progress_without_storing_it():
         "compose/running/environment.py:_announce",
         *("environments/docker/environment.py:_create_with_published_ports", "environments/ssh/login.py:new_client"),
         # Progress.
-        *("run/preload.py:run", "run/preload.py:_report_progress", "run/final_phase.py:examine_all_keys"),
+        *("run/preload.py:run", "run/preload.py:_report_progress", "run/final_phase.py:_include_all_keys"),
         *("run/launch.py:_run_again", "environments/real/tasks.py:report_progress"),
         *("compose/running/readiness.py:find_wait", "compose/running/environment.py:restart_exited"),
         *("environments/docker/base_image.py:_bootstrap", "environments/docker/node_image.py:ensure_node_image"),

@@ -135,7 +135,9 @@ def _describe_copies(audit: Audit) -> list[str]:
         clauses.append(f"keys were read with {', '.join(sorted(leaders))} as the leader {moment}".strip())
     if _list_met(audit, RESTART):
         clauses.append("all nodes were restarted before the last reads")
-    clauses += dict.fromkeys(met.problem for met in _list_met(audit, LEADER) if met.problem)
+    if cut_short := [met for met in _list_met(audit, LEADER) if met.problem]:
+        worst = min(cut_short, key=lambda met: met.keys)
+        clauses.append(worst.problem + (", and other reads were cut short too" if len(cut_short) > 1 else ""))
     readers = [node for node, keys in audit.keys_by_node.items() if keys]
     if len(readers) > 1 and not leaders_by_moment:
         clauses.append("a node may have answered from another node's copy")

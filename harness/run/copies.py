@@ -17,6 +17,7 @@ from typing import Final, Protocol
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.findings import Findings, report_obligations
 from splitbrain.harness.checks.obligations import FAILED, LEADER, MET, NOT_TRIED, RESTART, Obligation
 from splitbrain.harness.definition.variation import find_situation
@@ -49,8 +50,8 @@ AFTER_RESTART: Final = "after restart"
 _LEADER_FAULTS = (TransferFault.name, PauseFault.name, PartitionFault.name, KillFault.name)
 """The faults that change the leader, best first. Connections are slow to recover from a partition."""
 
-_READ_SHARE = 0.1
-"""The share of the time limit for the reads through all leaders together."""
+_READ_SHARE = 0.25
+"""The share of the time limit for the reads of one pass."""
 _MIN_READ_S = 0.25
 
 _RETRY_SHARE = 0.1
@@ -117,12 +118,14 @@ class Copies:
         self._retry_s = max(_RETRY_SHARE * self._test.time_limit_s, _MIN_RETRY_S)
         self._reads = _create_reads(subject) if self._leader_fault else None
         self._readings: list[Reading] = []
+        self._latest_pass: dict[Node, Reading] = {}
         self._restart: list[Obligation] = []
 
     # -- the restart
 
     async def restart_all(self, companions: Sequence[str]) -> bool:
         """Restart all nodes at once, under the `Fault.closing` requests of the `companions`."""
+        self._latest_pass = {}
         for name in companions:
             await self._start(name, fault_type(name).closing or {})
         begun = await self._start(RestartFault.name, {"target": "all"})
@@ -148,6 +151,7 @@ class Copies:
         if self._reads is None:
             return True
         readings: dict[Node, Reading] = {}
+        self._latest_pass = readings
         is_well = await self._visit_leaders(self._reads, readings)
         kind = AFTER_RESTART if self._restart else ""
         for node in self._test.nodes:
@@ -228,6 +232,20 @@ class Copies:
 
     # -- the outcome
 
+    @property
+    def served_keys(self) -> dict[Node, frozenset[Key]]:
+        """The keys that each leader has served in the latest pass, and that no later fault can have harmed."""
+        if self._leader_fault != TransferFault.name:
+            return {}
+        return {node: reading.served for node, reading in self._latest_pass.items()}
+
+    @property
+    def has_read_everything(self) -> bool:
+        """Whether the latest pass has read every key through every node."""
+        readings = self._latest_pass
+        is_complete = all(not (each.obligation.problem or each.refused) for each in readings.values())
+        return is_complete and readings.keys() >= set(self._test.client_nodes)
+
     def _explain_unread(self, node: Node) -> Obligation:
         if node not in self._test.client_nodes:
             return report_unread(node, "it has no client", "use --concurrency 1n or more")
@@ -265,8 +283,7 @@ def _create_reads(subject: Subject) -> LeaderReads | None:
     if workload is None or workload.read_kind is None:
         return None
     test = subject.test
-    leader_count = 2 * len(test.nodes)
-    read_s = max(_READ_SHARE * test.time_limit_s / leader_count, _MIN_READ_S)
+    read_s = max(_READ_SHARE * test.time_limit_s / len(test.nodes), _MIN_READ_S)
     promised_s = subject.cluster.system.convergence_s if subject.is_eventual else 0
     return LeaderReads(subject, ReadLimits(read_s=read_s, lag_s=max(test.recovery_limit_s, promised_s)))
 

@@ -101,8 +101,10 @@ class FinalPhase:
 
     async def examine(self, spares_old_keys: bool = False) -> None:
         """Examine the healed cluster, and record which nodes another process has killed."""
+        await self._examine(self._create_subject(spares_old_keys))
+
+    async def _examine(self, subject: Subject) -> None:
         observations = self._observations
-        subject = self._create_subject(spares_old_keys)
         recovery = await examine(subject, self._healing, observations.after_healing, self._wants_audit)
         observations.recoveries.append(recovery)
         self._exits_before_last_read = len(self._cluster.exits.seen)
@@ -136,33 +138,37 @@ class FinalPhase:
         if self.has_recovered and self.has_deferred_reads:
             await self.examine_all_keys()
 
-    async def examine_all_keys(self, spares_old_keys: bool = False) -> None:
+    async def examine_all_keys(self) -> None:
         """Examine the keys of the preload and of all rounds."""
+        self._include_all_keys()
+        await self.examine()
+
+    def _include_all_keys(self) -> None:
         keys = self._session.keys
         if keys.preloaded is not None:
             self._environment.say(f"reading all {len(keys.preloaded.acknowledged)} preloaded keys")
         keys.include_all_keys()
-        await self.examine(spares_old_keys)
 
     async def examine_every_copy(self) -> None:
         """Unless the run has failed, read all keys under each leader and after a restart, and then examine them."""
         keys = self._session.keys
-        if self.has_recovered and (keys.omits_earlier_rounds or keys.preloaded is not None):
-            await self.examine_all_keys(spares_old_keys=True)
         if not self.has_recovered or self._has_violation():
             return
-        keys.include_all_keys()
+        has_unread_keys = keys.omits_earlier_rounds or keys.preloaded is not None
+        self._include_all_keys()
         leadership = self._cluster.leadership
         failovers = leadership.failovers
         try:
-            await self._read_every_copy()
+            await self._read_every_copy(has_unread_keys)
         finally:
             leadership.failovers = failovers  # a gate counts those under load, and no client has worked during these
 
-    async def _read_every_copy(self) -> None:
+    async def _read_every_copy(self, has_unread_keys: bool) -> None:
         copies = Copies(self._session, self._create_subject(), self._actors.nemesis, self._closing_faults, self)
         is_well = await copies.read_under_each_leader()
         may_restart = RestartFault.name in self._closing_faults or self.has_closing_restart
+        if is_well and may_restart and has_unread_keys and not copies.has_read_everything:
+            is_well = await self.confirm_service()  # the restart might repair what nobody has read yet
         if is_well and may_restart and not self._has_violation():
             companions = [ClockFault.name] if self._has_closing_skew() else []
             if await copies.restart_all(companions):
@@ -175,7 +181,7 @@ class FinalPhase:
             recoveries.insert(-1, recovery)  # the results describe the last examination, which has failed
             return
         recoveries.append(recovery)
-        await self.examine_all_keys()
+        await self._examine(replace(self._create_subject(), read_as_leader=copies.served_keys))
 
     async def recover(self) -> bool:
         """See `Examiner`. The next examination reports a failure, without giving the cluster its time again."""

@@ -176,10 +176,9 @@ class _ExpectedReads(_RefusedReads):
 def summarize_reads(subject: Subject, replicas: ReplicaReads, nodes: Sequence[Node]) -> list[Obligation]:
     """Return for each of the nodes how many keys were read through it, and for how many there was no time."""
     kind = subject.audited.read_kind or ""
-    answers = Counter(node for node, _, _ in replicas.list_answers())
     obligations = []
     for node in nodes:
-        read = Obligation(topic=READS, outcome=MET, kind=kind, nodes=(node,), keys=answers[node])
+        read = Obligation(topic=READS, outcome=MET, kind=kind, nodes=(node,), keys=replicas.count_read_keys(node))
         if left_out := replicas.list_left_out(node):
             problem = f"there was no time to read {len(left_out)} of {len(replicas.keys)} keys through {node}"
             read = replace(read, outcome=NOT_TRIED, problem=problem, advice=MORE_TIME_ADVICE)

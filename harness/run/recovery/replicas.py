@@ -56,6 +56,11 @@ class ReplicaReads:
     def list_left_out(self, node: Node) -> Collection[Key]:
         return self._left_out[node]
 
+    def count_read_keys(self, node: Node) -> int:
+        """Return how many keys the node has served, in this audit or just before as the leader."""
+        as_leader = self._subject.read_as_leader.get(node, ())
+        return sum(node in self._states[key] or key in as_leader for key in self.keys)
+
     def find_answers(self, key: Key) -> Mapping[Node, object]:
         return self._states[key]
 
@@ -112,7 +117,18 @@ class ReplicaReads:
             self._states[key].clear()
             self._errors[key].clear()
         self.serving_nodes.update(self._subject.successes.list_nodes(read_kind, self._attempt.first_index))
-        await self._clients.on_all(self._nodes, partial(self._read_through, keys))
+        await self._clients.on_all(self._nodes, lambda node: self._read_through(self._select(keys, node), node))
+
+    def _select(self, keys: Sequence[Key], node: Node) -> Sequence[Key]:
+        """Leave out the keys that the node has just served as the leader, unless they have changed since."""
+        subject = self._subject
+        served = subject.read_as_leader.get(node)
+        needs_every_answer = subject.is_eventual or self._workload.expect_updates(()) is not None  # to look for a lag
+        if not served or needs_every_answer:
+            return keys
+        updates = filter(self._workload.is_update, subject.recorder.peek(self._attempt.first_index))
+        changed = {key for update in updates for key in self._workload.find_keys(update)}
+        return [key for key in keys if key in changed or key not in served]
 
     async def _read_through(self, keys: Sequence[Key], node: Node) -> None:
         clients = self._clients

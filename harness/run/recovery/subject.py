@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from msgspec import Struct
 
+from splitbrain.checkers.history import Key
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.checks.successes import SuccessTable
 from splitbrain.harness.cluster.base import Cluster
@@ -32,6 +35,8 @@ class Subject(Struct, frozen=True, kw_only=True):
     success_table: SuccessTable | None
     spares_old_keys: bool = False
     """Whether the keys will be read again after a restart or under other leaders. An update would hide their damage."""
+    read_as_leader: Mapping[Node, frozenset[Key]] = {}
+    """The keys that have just been read through each node while it led. An audit need not repeat these reads."""
 
     @property
     def audited(self) -> Auditable:

@@ -274,6 +274,8 @@ def test_a_slow_leader_is_asked_for_only_some_keys(run_store, obligations):
     assert slow.problem in run.results.checks["recovery"].reason
     to_slow, from_slow = (row.begin for row in run.results.faults if row.is_closing)
     assert from_slow - to_slow < 1
+    audit = run.results.audit
+    assert audit.keys_by_node == dict.fromkeys(NODES, audit.keys), "the last audit reads what the leaders have left out"
 
 
 def test_the_keys_at_the_ends_and_around_faults_come_first():
