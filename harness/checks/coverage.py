@@ -33,12 +33,12 @@ _NO_TRIGGER_HINT = "No trigger event occurred: add a fault that causes one, such
 _MAX_LISTED_ERRORS = 3
 
 
-def check_stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Check:
+def check_stats(test: Test, events: Sequence[Event], blocking: Blocking, load_end_ns: int) -> Check:
     """Check that each kind of operation was answered at least once, like Jepsen's `stats` checker.
 
     Otherwise the verdict is unknown, as it is if a client blocked all others or many updates never overlapped. In each
     case the system was not really tested, so broken clients cannot produce a valid run. A test with scripted operations
-    needs only one answer.
+    needs only one answer. The final operations, which follow `load_end_ns`, need not overlap.
     """
     attempts = Counter(event.f for event in events if event.type == "invoke")
     answered = {event.f for event in events if event.type == "ok" or event.error in ANSWERS}
@@ -58,9 +58,13 @@ def check_stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Chec
     if blocking_text and not blocking.apart:
         cause = f"a method of the client blocks the event loop that all clients share: {blocking_text}"
         return Check(Verdict.UNKNOWN, f"clients took turns, so nothing was concurrent: {cause}")
-    updates, pairs = count_overlaps(events, WORKLOADS.find(test.workload).reads)
-    if test.concurrency > 1 and updates >= _MIN_UPDATES_TO_EXPECT_OVERLAP and not pairs:
-        return Check(Verdict.UNKNOWN, f"no two of {updates} updates overlapped on the same object: nothing competed")
+    reads = WORKLOADS.find(test.workload).reads
+    _, pairs = count_overlaps(events, reads)
+    if test.concurrency > 1 and not pairs:
+        updates, _ = count_overlaps([event for event in events if event.time <= load_end_ns], reads)
+        if updates >= _MIN_UPDATES_TO_EXPECT_OVERLAP:
+            problem = f"no two of {updates} updates overlapped on the same object: nothing competed"
+            return Check(Verdict.UNKNOWN, problem)
 
     kinds = ", ".join(sorted(attempts))
     reason = f"every kind of operation was answered: {kinds}; {pairs} pairs of updates overlapped"

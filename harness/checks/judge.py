@@ -148,12 +148,14 @@ def _run_checks(
         on_violation()
     is_cut_short = _is_cut_short(observations, despite_doubts["recovery"])
     bypass = _check_bypass(test, observations, requests.faults, events)
+    phase_ends_ns = _list_phase_ends(test, observations)
+    counted = _select_for_stats(events, observations)
     return {
-        "linearizable": check_history(test, events, _list_phase_ends(test, observations), on_violation, is_cut_short),
+        "linearizable": check_history(test, events, phase_ends_ns, on_violation, is_cut_short),
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": requests.check,
-        "stats": bypass or check_stats(test, _select_for_stats(events, observations), observations.blocking),
+        "stats": bypass or check_stats(test, counted, observations.blocking, phase_ends_ns[-1]),
     }
 
 

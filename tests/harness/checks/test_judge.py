@@ -121,6 +121,12 @@ def test_a_run_whose_updates_never_competed_is_unknown(count, together, pairs, e
     assert judge_run(one_client, SERVED, events(*steps)).verdict == Verdict.VALID
 
 
+def test_final_operations_need_not_compete():
+    history = events(*one_after_the_other(100))
+    observations = examined(main_phase_ends_ns=[history[20].time])
+    assert judge_run(a_test(), observations, history).checks["stats"].verdict == Verdict.VALID
+
+
 def test_updates_of_different_objects_do_not_compete():
     apart = [
         (process, type_, "write", process, n) for n in range(60) for type_ in ("invoke", "ok") for process in (0, 1)
