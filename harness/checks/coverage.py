@@ -27,6 +27,8 @@ from splitbrain.harness.workloads import WORKLOADS
 
 _MIN_UPDATES_TO_EXPECT_OVERLAP = 100
 """With this many updates, at least two should overlap if the clients really run concurrently."""
+_MIN_UPDATES_OF_BUSY_OBJECT = 10
+"""A key that is retired early has fewer updates, which follow each other by design (`workloads.retirement`)."""
 
 _NO_TRIGGER_HINT = "No trigger event occurred: add a fault that causes one, such as partition, kill or membership."
 
@@ -74,10 +76,7 @@ def check_stats(test: Test, events: Sequence[Event], blocking: Blocking, load_en
 
 
 def count_overlaps(events: Sequence[Event], reads: Collection[str]) -> tuple[int, int]:
-    """Return how many updates were answered, and how many pairs of them overlapped on the same object.
-
-    The only update of an object does not count, since it had nothing to compete with.
-    """
+    """Return how many updates of busy objects were answered, and how many pairs of updates overlapped on any object."""
     invoked: dict[Process, int] = {}
     answered: set[int] = set()  # two indexes for each update: its invocation and its completion
     for index, event in enumerate(events):
@@ -96,7 +95,7 @@ def count_overlaps(events: Sequence[Event], reads: Collection[str]) -> tuple[int
         else:
             pending[event.key] -= 1
     by_key = Counter(events[index].key for index in answered if events[index].type == "invoke")
-    return sum(count for count in by_key.values() if count > 1), pairs
+    return sum(count for count in by_key.values() if count >= _MIN_UPDATES_OF_BUSY_OBJECT), pairs
 
 
 def check_nemesis(

@@ -121,6 +121,11 @@ def test_a_run_whose_updates_never_competed_is_unknown(count, together, pairs, e
     assert judge_run(one_client, SERVED, events(*steps)).verdict == Verdict.VALID
 
 
+def test_the_few_updates_of_retired_keys_need_not_compete():
+    steps = [(n % 2, type_, "write", n // 3, n) for n in range(300) for type_ in ("invoke", "ok")]
+    assert judge_run(a_test(), SERVED, events(*steps)).checks["stats"].verdict == Verdict.VALID
+
+
 def test_final_operations_need_not_compete():
     history = events(*one_after_the_other(100))
     observations = examined(main_phase_ends_ns=[history[20].time])
