@@ -38,7 +38,7 @@ from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, CheckFailure, LivenessViolation, failed_check
 from splitbrain.harness.cluster.ledger import RECOVERY, RUN_ENDS, use_excuse
 from splitbrain.harness.definition.test import Test
-from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.nemesis.history import list_closing_faults, recorded_faults
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.workloads import WORKLOADS
@@ -127,7 +127,7 @@ def describe_failure(test: Test, recovery: Recovery, events: Sequence[Event]) ->
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
         return _build_liveness_check(lasting_fault_violation(keys, limit_s, lasting, key_evidence)) if keys else None
 
-    last_event = "fault was healed" if test.nemesis else "operation"
+    last_event = "fault was healed" if test.nemesis or list_closing_faults(events) else "operation"
     failure = findings.main_failure
     if isinstance(failure, Unhealthy):
         return _build_liveness_check(*recovery_failures(failure.problem, keys, limit_s, last_event))

@@ -291,7 +291,7 @@ class OptionalSettings:
         str | UnsetType,
         Option(
             "Faults with which the run looks at every copy in the end, such as transfer,restart: it reads the keys "
-            "under each leader, restarts all nodes, and reads again. By default none, except with explore",
+            "under each leader, restarts all nodes, and reads again. Explore always adds the faults that it may inject",
             parse=_validate_closing_faults,
         ),
     ]

@@ -26,7 +26,7 @@ from splitbrain.harness.definition.command_lines import (
 )
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature
-from splitbrain.harness.nemesis.impact import omit_closing
+from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
 from splitbrain.harness.safety import escape
@@ -245,11 +245,16 @@ def _render_rounds(rounds: Sequence[Round]) -> list[str]:
     return lines
 
 
+def _count_faults(rows: Iterable[FaultRow]) -> str:
+    return ", ".join(f"{count} {name}" for name, count in Counter(row.fault for row in rows).items())
+
+
 def _render_counts(results: Results) -> list[str]:
     """Return the numbers of operations, faults and elections, the faults that were skipped, and the coverage."""
     operations = results.operations
-    counts = Counter(row.fault for row in omit_closing(results.faults))
-    faults = ", ".join(f"{count} {name}" for name, count in counts.items()) or "none"
+    faults = _count_faults(omit_closing(results.faults)) or "none"
+    if closing := _count_faults(row for row in results.faults if row.is_closing):
+        faults += f"; then {closing} to look at every copy"
     skipped: dict[tuple[str, str], list[str]] = {}  # the kinds of one fault share a line if they share the reason
     for name, reason in results.skipped.items():
         skipped.setdefault((name.partition(":")[0], reason), []).append(name)

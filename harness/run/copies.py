@@ -11,7 +11,7 @@ as faults that the run has tested. Schedules leave them out: a replay injects it
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, Protocol
 
 from msgspec import UNSET
@@ -20,10 +20,13 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.findings import Findings, report_obligations
 from splitbrain.harness.checks.obligations import FAILED, LEADER, MET, NOT_TRIED, RESTART, Obligation
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import NODES
+from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.faults.process import KillFault, PauseFault, RestartFault
 from splitbrain.harness.nemesis.faults.transfer import TransferFault
@@ -73,11 +76,26 @@ async def select_closing_faults(session: Session) -> list[str]:
         allowed &= {TransferFault.name, RestartFault.name}
     if not session.system.has_leader or len(test.nodes) == 1:
         allowed &= {RestartFault.name}
-    if not allowed:
-        return []
-    possible = await _select_possible(session, allowed)
+    possible = await _select_possible(session, allowed) if allowed else []
     leader_faults = [name for name in _LEADER_FAULTS if name in possible]
-    return leader_faults[:1] + [name for name in possible if name == RestartFault.name]
+    selected = leader_faults[:1] + [name for name in possible if name == RestartFault.name]
+    for problem in _list_unused_requests(test, selected):
+        session.cluster.ledger.note_gap(Gap(Effect.WARN, "closing-faults", problem, "leave it out of --closing-faults"))
+    return selected
+
+
+def _list_unused_requests(test: Test, selected: Collection[str]) -> Iterator[str]:
+    """Say which steps `--closing-faults` asks for in vain. Of the faults that change the leader, one is enough."""
+    named = test.list_closing_faults()
+    leader_faults = [name for name in _LEADER_FAULTS if name in named]
+    if leader_faults and set(selected).isdisjoint(_LEADER_FAULTS):
+        names = " or ".join(leader_faults)
+        yield f"the keys are not read under each leader, since {names} cannot change the leader here"
+    if RestartFault.name in named and RestartFault.name not in selected:
+        yield "there is no closing restart, since the nodes cannot be restarted here"
+    has_clock_faults = any(spec.name == ClockFault.name for spec in test.nemesis)
+    if ClockFault.name in named and not (has_clock_faults and RestartFault.name in selected):
+        yield "there is no closing clock skew, since it needs the closing restart, and clock in --nemesis"
 
 
 async def _select_possible(session: Session, allowed: Collection[str]) -> list[str]:

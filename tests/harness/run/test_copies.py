@@ -197,6 +197,20 @@ def test_a_node_that_never_leads_was_not_tried(run_store, obligations, adapter):
     assert run.results.warnings["audit"].count("n3") == 1
 
 
+@pytest.mark.parametrize(
+    ("adapter", "closing", "warns"),
+    [
+        ("WithoutTransfer", "transfer", True),
+        ("WithoutTransfer", "transfer,pause", False),
+        ("ForwardingStore", "clock", True),
+    ],
+)
+def test_a_closing_fault_that_cannot_be_used_causes_a_warning(run_store, adapter, closing, warns):
+    run = run_store(adapter, nemesis="none", time_limit=0.5, closing_faults=closing)
+    assert ("closing-faults" in run.results.warnings) == warns
+    assert bool(list_closing(run)) != warns
+
+
 def test_closing_faults_do_not_count_as_tested(run_store):
     run = run_store()
     assert {request.name for request in run.results.requests if request.kind == "fault" and request.count} == {"disk"}
