@@ -209,7 +209,8 @@ def _merge_obligations(recoveries: Sequence[Recovery]) -> list[Obligation]:
         if obligation.topic in (LEADER, RESTART) or (obligation.outcome != MET and obligation.problem)
     ]
     obligations = combine_met([*kept[-_MAX_EARLIER_OBLIGATIONS:], *last.findings.obligations])
-    return [replace(obligation, unserved=obligation.unserved[:MAX_STORED_KEYS]) for obligation in obligations]
+    distinct = [each for index, each in enumerate(obligations) if each not in obligations[:index]]
+    return [replace(obligation, unserved=obligation.unserved[:MAX_STORED_KEYS]) for obligation in distinct]
 
 
 def report_left_out(recoveries: Sequence[Recovery]) -> list[Gap]:

@@ -198,12 +198,13 @@ def lasting_fault_violation(
 
 
 def add_advice(violation: LivenessViolation, advice: str) -> LivenessViolation:
-    """Return the violation with one more sentence in its hint, if there is advice."""
+    """Return the violation with the advice, if there is any, ahead of its more general hint."""
     if not advice:
         return violation
-    sentence = f"{advice[0].upper()}{advice[1:]}."
-    hint = f"{violation.hint or ''} {sentence}".strip()
-    return msgspec.structs.replace(violation, sentence=f"{violation.sentence} {sentence}", hint=hint)
+    general = violation.hint or ""
+    hint = f"{advice[0].upper()}{advice[1:]}. {general}".strip()
+    sentence = f"{violation.sentence.removesuffix(general).rstrip()} {hint}"
+    return msgspec.structs.replace(violation, sentence=sentence, hint=hint)
 
 
 def stall_violation(stall: Stall, limit_s: float) -> LivenessViolation:

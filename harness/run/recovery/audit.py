@@ -116,6 +116,8 @@ class _Audit:
         if not obligations:
             return
 
+        # The sample may contain the old key that was tried first, which must not count twice.
+        self._outcomes = [each for each in self._outcomes if (each.topic, each.outcome) != (OLD_KEY, MET)]
         first_index = len(subject.recorder)
         operations = keys.FinalOperations(subject, attempt.exits, attempt.clock.began_ns, first_index)
         with subject.recorder.probing():
