@@ -173,7 +173,7 @@ class Copies:
         is_well = await self._visit_leaders(self._reads, readings)
         kind = AFTER_RESTART if self._restart else ""
         for node in self._test.nodes:
-            if node in readings or is_well:  # after a failure, nobody needs a list of what was left out
+            if node in readings or is_well:  # after a failure, a list of what was left out would distract
                 reading = readings.get(node) or Reading(self._explain_unread(node))
                 self._readings.append(replace(reading, obligation=replace(reading.obligation, kind=kind)))
         return is_well

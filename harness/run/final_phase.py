@@ -168,7 +168,7 @@ class FinalPhase:
         is_well = await copies.read_under_each_leader()
         may_restart = RestartFault.name in self._closing_faults or self.has_closing_restart
         if is_well and may_restart and has_unread_keys and not copies.has_read_everything:
-            is_well = await self.confirm_service()  # the restart might repair what nobody has read yet
+            is_well = await self.confirm_service()  # the restart might repair keys that are still unread
         if is_well and may_restart and not self._has_violation():
             companions = [ClockFault.name] if self._has_closing_skew() else []
             if await copies.restart_all(companions):

@@ -4,7 +4,7 @@ The workload's generator does not know about the quota. It takes a new number wh
 translates between its numbers and the real keys. The history has only the real keys.
 
 A generator expects a new key to be empty. So before a number first updates a used key, the same thread *prepares* that
-key. Most keys are read, or the update could hide what a fault has done to them. A lock is released, or nobody could
+key. Most keys are read, or the update could hide what a fault has done to them. A lock is released, or no client could
 acquire it. If the preparation fails, the update is not invoked, and the generator learns that it has failed.
 """
 

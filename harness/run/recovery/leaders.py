@@ -45,7 +45,7 @@ class ReadLimits(Struct, frozen=True, kw_only=True):
 
 
 async def find_leader(cluster: Cluster, asked: Sequence[Node] | None = None) -> Node | None:
-    """Return the only node that claims to lead, among the `asked` nodes or all. While two nodes do, nobody knows."""
+    """Return the only node that claims to lead, among the `asked` nodes or all. Two claims give None."""
     statuses = await cluster.statuses(asked)
     claimants = [node for node, status in statuses.items() if status.leads]
     return claimants[0] if len(claimants) == 1 else None

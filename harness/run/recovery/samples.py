@@ -57,7 +57,9 @@ def list_first_old_key(probes: Probes, stored: Sequence[Key]) -> list[OpenObliga
 def list_old_keys(probes: Probes, stored: Sequence[Key], new: Sequence[Key]) -> list[OpenObligation]:
     """Return the obligations of a sample that is spread over the `stored` keys, and topped up with the `new` keys."""
     kinds = _list_served_kinds(probes)
-    wanted = (_KEYS_WITH_STREAMS if probes.has_streams else _OLD_KEYS) if kinds else 0
+    if not kinds:
+        return []
+    wanted = _KEYS_WITH_STREAMS if probes.has_streams else _OLD_KEYS
     size = min(wanted, len(stored))
     random = Random(f"{probes.subject.test.seed}/sample/{probes.first_index}")
     parts = (stored[number * len(stored) // size : (number + 1) * len(stored) // size] for number in range(size))
