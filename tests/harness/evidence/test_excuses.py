@@ -51,7 +51,9 @@ def test_an_open_port_does_not_end_the_excuse_of_a_wipe(run, adapter):
     assert "n1/node.log" in results["warnings"]["damage"]
 
 
-@pytest.mark.parametrize(("flaw", "warnings"), [("mute", ["damage", "silent"]), pytest.param("none", [], marks=slow)])
+@pytest.mark.parametrize(
+    ("flaw", "warnings"), [("mute", ["damage", "audit", "silent"]), pytest.param("none", [], marks=slow)]
+)
 def test_a_wiped_node_that_only_listens_is_not_taken_for_recovered(run, flaw, warnings):
     results = run("Plain", WIPE, tuning=f"flaw={flaw}")
     assert (results["verdict"], [*results["warnings"]]) == ("valid", warnings)
