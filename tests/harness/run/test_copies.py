@@ -28,6 +28,7 @@ from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case, simulate
 from support.local_commands import run_command, run_test
 from support.preloaded import run_forked
+from support.sweeps import sweep
 
 pytestmark = [
     pytest.mark.integration,
@@ -105,13 +106,16 @@ def assert_failed(run, check):
 
 @pytest.mark.parametrize(
     ("adapter", "defect", "victim"),
-    [
-        ("ForwardingStore", "memory", "n3"),
-        ("ForwardingStore", "disk", "n3"),
-        ("WithoutTransfer", "memory", "n3"),
-        ("WithoutTransfer", "disk", "n2"),
-        ("WithoutFailover", "disk", "n1"),
-    ],
+    sweep(
+        [
+            ("ForwardingStore", "memory", "n3"),
+            ("ForwardingStore", "disk", "n3"),
+            ("WithoutTransfer", "memory", "n3"),
+            ("WithoutTransfer", "disk", "n2"),
+            ("WithoutFailover", "disk", "n1"),
+        ],
+        few=2,
+    ),
 )
 def test_damage_to_one_copy_is_found(run_store, adapter, defect, victim):
     run = run_store(adapter, defect=defect, victim=victim)
@@ -120,13 +124,14 @@ def test_damage_to_one_copy_is_found(run_store, adapter, defect, victim):
     assert ("restart" in list_closing(run)) == (defect == "disk")
 
 
+@pytest.mark.slow
 def test_an_earlier_revision_does_not_look(run_store):
     run = run_store(defect="memory", revision=5)
     run.assert_valid()
     assert not list_closing(run)
 
 
-@pytest.mark.parametrize("defect", ["no-start", "refuses-all"])
+@pytest.mark.parametrize("defect", sweep(["no-start", "refuses-all"], few=1))
 def test_a_cluster_that_does_not_recover_from_a_closing_fault_fails(run_store, defect):
     run = run_store(defect=defect, recovery_timeout=5)
     assert "recovery" in run.results.failed_checks, run.reason
@@ -134,6 +139,7 @@ def test_a_cluster_that_does_not_recover_from_a_closing_fault_fails(run_store, d
     assert list_closing(run)
 
 
+@pytest.mark.slow
 def test_a_later_read_elsewhere_does_not_excuse_a_leader_that_lacks_data(run_store, obligations):
     run = run_store(workload="set", defect="memory", victim="n2", recovery_timeout=5)
     assert MISSING_DATA_RULE in [failure.violation.rule for failure in run.results.checks["recovery"].failures]
@@ -142,12 +148,14 @@ def test_a_later_read_elsewhere_does_not_excuse_a_leader_that_lacks_data(run_sto
     assert failed.evidence.last_update
 
 
+@pytest.mark.slow
 def test_a_leader_may_lag_briefly_if_the_workload_allows_that(run_store):
     run = run_store(workload="set", defect="lags")
     run.assert_valid()
     assert_struck(run, "lags")
 
 
+@pytest.mark.slow
 def test_a_key_that_only_one_leader_refuses_causes_a_warning(run_store, obligations):
     run = run_store(defect="refuses-key", victim="n2", nemesis="explore:power,-restart")
     run.assert_valid()
@@ -162,15 +170,18 @@ def test_a_key_that_only_one_leader_refuses_causes_a_warning(run_store, obligati
 
 @pytest.mark.parametrize(
     ("adapter", "nemesis", "faults"),
-    [
-        ("ForwardingStore", "explore:power", {"transfer", "restart"}),
-        ("WithoutTransfer", "explore:power", {"pause", "restart"}),
-        ("ForwardingStore", "explore:power,-transfer,-pause", {"partition", "restart"}),
-        ("WithoutTransfer", "explore:power,-pause,-partition", {"kill", "restart"}),
-        ("ForwardingStore", "explore:power,-restart", {"transfer"}),
-        ("ForwardingStore", "explore:elections,-kill", {"transfer"}),
-        ("InMemory", "explore:elections", {"transfer"}),
-    ],
+    sweep(
+        [
+            ("ForwardingStore", "explore:power", {"transfer", "restart"}),
+            ("WithoutTransfer", "explore:power", {"pause", "restart"}),
+            ("ForwardingStore", "explore:power,-transfer,-pause", {"partition", "restart"}),
+            ("WithoutTransfer", "explore:power,-pause,-partition", {"kill", "restart"}),
+            ("ForwardingStore", "explore:power,-restart", {"transfer"}),
+            ("ForwardingStore", "explore:elections,-kill", {"transfer"}),
+            ("InMemory", "explore:elections", {"transfer"}),
+        ],
+        few=2,
+    ),
 )
 def test_every_copy_is_read_with_the_faults_that_the_run_allows(run_store, obligations, adapter, nemesis, faults):
     run = run_store(adapter, nemesis=nemesis)
@@ -182,6 +193,7 @@ def test_every_copy_is_read_with_the_faults_that_the_run_allows(run_store, oblig
     assert all(each.keys and not each.problem for each in obligations if each.topic == LEADER)
 
 
+@pytest.mark.slow
 def test_a_fixed_primary_is_only_restarted(run_store, obligations):
     run = run_store("WithoutFailover")
     run.assert_valid()
@@ -189,7 +201,7 @@ def test_a_fixed_primary_is_only_restarted(run_store, obligations):
     assert [(each.topic, each.outcome, each.nodes) for each in obligations] == [(RESTART, MET, NODES)]
 
 
-@pytest.mark.parametrize("adapter", ["ForwardingStore", "WithoutTransfer"])
+@pytest.mark.parametrize("adapter", sweep(["ForwardingStore", "WithoutTransfer"], few=0))
 def test_a_node_that_never_leads_was_not_tried(run_store, obligations, adapter):
     run = run_store(adapter, witness="n3")
     run.assert_valid()
@@ -199,11 +211,14 @@ def test_a_node_that_never_leads_was_not_tried(run_store, obligations, adapter):
 
 @pytest.mark.parametrize(
     ("adapter", "closing", "warns"),
-    [
-        ("WithoutTransfer", "transfer", True),
-        ("WithoutTransfer", "transfer,pause", False),
-        ("ForwardingStore", "clock", True),
-    ],
+    sweep(
+        [
+            ("WithoutTransfer", "transfer", True),
+            ("WithoutTransfer", "transfer,pause", False),
+            ("ForwardingStore", "clock", True),
+        ],
+        few=1,
+    ),
 )
 def test_a_closing_fault_that_cannot_be_used_causes_a_warning(run_store, adapter, closing, warns):
     run = run_store(adapter, nemesis="none", time_limit=0.5, closing_faults=closing)
@@ -231,18 +246,21 @@ def test_no_crash_point_is_blamed_once_all_rounds_have_passed():
 # -- when it happens
 
 
+@pytest.mark.slow
 def test_nothing_follows_a_failed_round(run_store):
     run = run_store(defect="memory", victim="n1")
     assert_failed(run, "linearizable")
     assert not list_closing(run)
 
 
+@pytest.mark.slow
 def test_nothing_follows_a_violation_under_random_faults(run_store):
     run = run_store(defect="memory", victim="n1", nemesis="restart:all", time_limit=3, closing_faults="transfer")
     assert_failed(run, "linearizable")
     assert not list_closing(run)
 
 
+@pytest.mark.slow
 def test_a_run_without_faults_does_not_look(run_store, spared):
     run = run_store(nemesis="explore:load", time_limit=1)
     assert not run.results.faults
@@ -251,12 +269,15 @@ def test_a_run_without_faults_does_not_look(run_store, spared):
 
 @pytest.mark.parametrize(
     "options",
-    [
-        {"time_limit": 4},
-        {"nemesis": "restart", "time_limit": 3, "preload": 20},
-        {"nemesis": None, "scenario": ["start pause:one", "wait 200ms", "stop pause"], "time_limit": 2},
-        {"nemesis": "pause", "time_limit": 3, "closing_faults": "transfer,restart"},
-    ],
+    sweep(
+        [
+            {"time_limit": 4},
+            {"nemesis": "restart", "time_limit": 3, "preload": 20},
+            {"nemesis": None, "scenario": ["start pause:one", "wait 200ms", "stop pause"], "time_limit": 2},
+            {"nemesis": "pause", "time_limit": 3, "closing_faults": "transfer,restart"},
+        ],
+        few=0,
+    ),
 )
 def test_only_the_last_examination_updates_old_keys(run_store, spared, options):
     run_store(**options).assert_valid()
@@ -277,6 +298,7 @@ def test_the_option_needs_known_faults_and_its_revision():
 # -- the bounds
 
 
+@pytest.mark.slow
 def test_a_slow_leader_is_asked_for_only_some_keys(run_store, obligations):
     run = run_store(defect="slow-reads", victim="n2", nemesis="explore:power,-restart")
     run.assert_valid()
@@ -301,7 +323,7 @@ def test_the_keys_at_the_ends_and_around_faults_come_first():
     assert sorted(keys) == list(range(30))
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 13))])
+@pytest.mark.parametrize("seed", sweep(range(1, 13), few=1))
 def test_the_built_in_raft_passes(seed):
     run = simulate(seed=seed, nemesis="explore", time_limit=5, revision=6)
     run.assert_valid()
@@ -311,7 +333,7 @@ def test_the_built_in_raft_passes(seed):
 # -- repeating a failure
 
 
-@pytest.mark.parametrize("defect", ["memory", "disk"])
+@pytest.mark.parametrize("defect", sweep(["memory", "disk"], few=0))
 def test_the_scenario_of_a_replay_looks_at_every_copy_too(run_store, tmp_path, defect):
     artefact = read_artefact(run_store(defect=defect).artefact)
     scenario = build_replay_test(artefact, "local", 0)
@@ -320,6 +342,7 @@ def test_the_scenario_of_a_replay_looks_at_every_copy_too(run_store, tmp_path, d
     assert_failed(replayed, "linearizable")
 
 
+@pytest.mark.slow
 def test_an_exact_replay_has_the_same_history(run_store, tmp_path):
     run = run_store(defect="memory")
     replayed = run_case(build_replay_test(read_artefact(run.artefact), "sim", 0), tmp_path)
@@ -334,6 +357,7 @@ def test_a_simulated_failure_can_be_shrunk(run_store, tmp_path):
 
 
 @pytest.mark.local
+@pytest.mark.slow
 def test_a_failure_on_real_nodes_survives_replay_and_export(tmp_path):
     options = "--nemesis explore:power --seed 1 --time-limit 0.1 --rate 50 --preload 0 --tuning defect=disk"
     assert run_test(tmp_path, STORE, options)["verdict"] == "invalid"

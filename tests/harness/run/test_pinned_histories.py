@@ -46,8 +46,17 @@ def compute_digest(run):
     return hashlib.sha256((run.directory / "history.jsonl").read_bytes()).hexdigest()[:32]
 
 
+def list_cases():
+    """Return all combinations. In a third of them, which are not slow, each revision meets each subject and fault."""
+    combinations = product(BEHAVIOURS, enumerate(SUBJECTS), enumerate(FAULTS))
+    return [
+        pytest.param(revision, subject, faults, marks=[pytest.mark.slow] * ((revision + row) % len(FAULTS) != column))
+        for revision, (row, subject), (column, faults) in combinations
+    ]
+
+
 @pytest.mark.integration
-@pytest.mark.parametrize(("revision", "subject", "faults"), list(product(BEHAVIOURS, SUBJECTS, FAULTS)))
+@pytest.mark.parametrize(("revision", "subject", "faults"), list_cases())
 def test_a_seed_keeps_its_history(tmp_path, revision, subject, faults):
     if SUBJECTS[subject] and (reason := support.why_unavailable()):
         pytest.skip(reason)
