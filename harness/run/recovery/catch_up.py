@@ -159,7 +159,8 @@ class _CatchUp:
         # If replicas only differ, any of them may be the replica that is behind.
         changed_s = self._changed_s.get(node, 0) if lagging else max(self._changed_s.values(), default=0)
         if changed_s >= deadline_s - self._attempt.clock.allowance_s:
-            problem = f"{node} was still catching up at the recovery timeout, for example on {name}"
+            activity = f"{node} was still catching up" if lagging else "the replicas were still converging"
+            problem = f"{activity} at the recovery timeout, for example on {name}"
             return replace(failure, if_failed="unknown", problem=problem, advice="raise --recovery-timeout")
         if not lagging:
             return replace(failure, problem=f"the replicas still differ on {name}")

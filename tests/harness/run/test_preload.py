@@ -5,6 +5,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain import simulate
 from splitbrain.harness.definition import profiles
@@ -166,6 +167,6 @@ def test_the_number_that_a_profile_has_reached_is_replayed(tmp_path):
     assert json.loads((run.directory / "test.json").read_text())["preload"] == run.results.preloaded
 
     artefact = read_artefact(run.directory)
-    assert format_command(artefact.definition) == format_command(test)
+    assert format_command(artefact.definition) == format_command(replace(test, closing_faults="restart"))
     replay = build_replay_test(artefact, "local", 0)
     assert replay.options()["preload"] == run.results.preloaded

@@ -143,7 +143,9 @@ def test_a_deaf_node_keeps_the_signature_that_baselines_know(run_store):
 def test_a_replica_that_is_still_catching_up_is_unknown(run_store, workload):
     outcome = run_store(f"{workload}/lagging/catching-up work_s=3")
     assert outcome.run.verdict == "unknown", outcome
-    assert find_failure(outcome, CATCH_UP, if_failed="unknown").nodes == (VICTIM,)
+    blamed = {node for each in list_failures(outcome, "unknown") if each.topic == CATCH_UP for node in each.nodes}
+    # Any update of an eventual register may win, so its history does not show which replica is behind.
+    assert blamed == (set(NODES) if workload == "eventual-register" else {VICTIM})
     assert not any(word in outcome.run.reason for word in ("lost", "missing"))
 
 
@@ -167,7 +169,7 @@ def test_an_eventual_store_that_ignores_all_updates_of_old_keys_is_reported(run_
 @pytest.mark.parametrize("workload", sweep(["cas-register", "register", "eventual-register"], few=1))
 def test_no_key_is_overwritten_unread(run_store, workload):
     outcome = run_store(f"{workload}/any/none")
-    operations = [operation for operation in outcome.run.history if operation.status == "ok"]
+    operations = [each for each in outcome.run.history if each.status == "ok" and each.f != "final-read"]
     end_ns = outcome.workload_end_ns
     overwritten = set()
     for update in operations:
