@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from argparse import Namespace
 
 import pytest
@@ -171,3 +172,11 @@ def test_a_wrong_verdict_fails_the_benchmark_and_shows_its_command(truth, verdic
     sensitivity.print_report(runs, aim=0.9)
     assert (f"{problem}: `the command`" in capsys.readouterr().out) == bool(problem)
     assert sensitivity.has_passed(runs, aim=0.9) == (problem is None)
+
+
+@pytest.mark.slow
+def test_the_holder_of_a_forgotten_lock_does_not_hide_the_loss_by_acquiring_it_again():
+    # With this seed, the holder's client would have the first turn in the audit.
+    job = sensitivity.Job("lock", "one-of-many-keys-lost", seed=79583)
+    run = sensitivity.run_job([sys.executable, "-m", "splitbrain"], job)
+    assert (run.truth, run.verdict) == (Truth.DAMAGED, "invalid"), run.reason

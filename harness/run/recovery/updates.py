@@ -17,6 +17,7 @@ from splitbrain.harness.checks.obligations import MORE_TIME_ADVICE, NOT_TRIED, R
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
+from splitbrain.harness.generator.context import Thread, thread_of
 from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.subject import Subject
@@ -84,12 +85,13 @@ async def read_by_updating(subject: Subject, attempt: Attempt, nodes: Sequence[N
     timer = attempt.clock.start_timer()
     working = list(nodes)
     updated: set[Key] = set()
+    last_updaters = _find_last_updaters(subject)
 
     async def read_on(lane: int) -> None:
         while remaining and len(working) > 1 and clients.now_s() < timer.deadline_s:
             key = remaining.popleft()
             updated.add(key)
-            turns = _list_turns(clients, subject.keys.take_number(key), working, lane)
+            turns = _list_turns(clients, subject.keys.take_number(key), working, lane, last_updaters.get(key))
             try:
                 await workload.read_by_updating(key, turns)
             except NoSuccess as failure:
@@ -140,12 +142,26 @@ def _list_replicas(subject: Subject) -> Sequence[Node]:
     return [node for node in bound if any(successes.proofs.is_replica(kind, node) for kind in successes.kinds)]
 
 
-def _list_turns(clients: NodeClients, number: int, nodes: Sequence[Node], lane: int) -> list[Turn]:
-    """Return the turn of each node. Concurrent reads have different lanes, and so mostly different threads."""
+def _find_last_updaters(subject: Subject) -> dict[Key, Thread]:
+    """Return the thread of the last successful operation on each key. Early revisions do not consider it."""
+    if not subject.test.behaviour.has_obligations:
+        return {}
+    successes = filter(subject.audited.shows_success, subject.keys.list_events())
+    return {event.key: thread_of(event, subject.test.concurrency) for event in successes}
+
+
+def _list_turns(
+    clients: NodeClients, number: int, nodes: Sequence[Node], lane: int, last_updater: Thread | None
+) -> list[Turn]:
+    """Return the turn of each node. Concurrent reads have different lanes, and so mostly different threads.
+
+    The `last_updater` is avoided, or else comes last: a lock's holder gets the lock whether or not it was forgotten.
+    """
     values = count(find_first_value(number) + VALUES_PER_KEY // 2)  # beyond the values of the main phase
     turns = []
     for node in (*nodes[lane:], *nodes[:lane]):
-        threads = clients.list_threads(node)
+        own = clients.list_threads(node)
+        threads = [thread for thread in own if thread != last_updater] or own
         thread = threads[lane % len(threads)]
         turns.append(Turn(partial(clients.perform, thread), thread, next(values)))
-    return turns
+    return sorted(turns, key=lambda turn: turn.thread == last_updater)
