@@ -132,13 +132,15 @@ def _describe_copies(audit: Audit) -> list[str]:
     for met in _list_met(audit, LEADER):
         leaders_by_moment[met.kind] += met.nodes
     names = {moment: ", ".join(sorted(leaders)) for moment, leaders in leaders_by_moment.items()}
-    if _list_met(audit, RESTART) and len(names) == 2 and len(set(names.values())) == 1:
+    has_restarted = bool(_list_met(audit, RESTART))
+    if has_restarted and len(names) == 2 and len(set(names.values())) == 1:
         clauses.append(f"keys were read with {names['']} as the leader, before and after a restart of all nodes")
     else:
         clauses += [
             f"keys were read with {leaders} as the leader {moment}".strip() for moment, leaders in names.items()
         ]
-        clauses += ["all nodes were restarted before the last reads" for _ in _list_met(audit, RESTART)[:1]]
+        if has_restarted:
+            clauses.append("all nodes were restarted before the last reads")
     if cut_short := [met for met in _list_met(audit, LEADER) if met.problem]:
         worst = min(cut_short, key=lambda met: met.keys)
         clauses.append(worst.problem + (", and other reads were cut short too" if len(cut_short) > 1 else ""))

@@ -52,7 +52,7 @@ class Fixture:
         self.call_timeout_s = test.operation_timeout_s + _CALL_MARGIN_S
         self.workload = create_workload(test, self.system)
         self.padding = get_padding(self.workload)
-        self.may_lag = isinstance(self.workload, Auditable) and self.workload.expect_updates([]) is not None
+        self.may_lag = isinstance(self.workload, Auditable) and self.workload.reads_may_lag
         """Whether the workload allows stale reads."""
         self.deletes: set[str] = set()
         """The client's methods that a run would call to delete."""

@@ -194,6 +194,11 @@ class Auditable(Workload):
         """If reads may lag, return what tells whether one has caught up with these events."""
         return None
 
+    @property
+    def reads_may_lag(self) -> bool:
+        """Whether a correct node may answer a read without an update that has been acknowledged."""
+        return self.expect_updates(()) is not None
+
     def expect_last_updates(self, events: Sequence[Event]) -> Mapping[Key, object]:
         """If `check` lets any update of a key win, return what each key holds if the last of these updates does."""
         return {}

@@ -82,7 +82,7 @@ class _Audit:
         probes = self._probes
         workload = self._workload
         obligations = kinds.list_required_kinds(probes)
-        if workload.read_kind is not None and workload.expect_updates(()) is None:  # one read shows all there is
+        if workload.read_kind is not None and not workload.reads_may_lag:  # one read shows all there is
             obligations += samples.list_first_old_key(probes, probes.stored_keys)
         obligations += samples.list_new_keys(probes)
         obligations += kinds.list_sizes(probes, workload.list_largest_updates(self._events_before))

@@ -123,9 +123,10 @@ class ReplicaReads:
         """Leave out the keys that the node has just served as the leader, unless they have changed since."""
         subject = self._subject
         served = subject.read_as_leader.get(node)
-        needs_every_answer = subject.is_eventual or self._workload.expect_updates(()) is not None  # to look for a lag
-        if not served or needs_every_answer:
+        if not served:
             return keys
+        if subject.is_eventual or self._workload.reads_may_lag:
+            return keys  # the wait for replicas compares the answers of all nodes
         updates = filter(self._workload.is_update, subject.recorder.peek(self._attempt.first_index))
         changed = {key for update in updates for key in self._workload.find_keys(update)}
         return [key for key in keys if key in changed or key not in served]
