@@ -102,5 +102,6 @@ def describe_evidence(evidence: Evidence | None) -> str:
         return ""
     subject = "" if evidence.key is None else f" of key {format_key(evidence.key)}"
     update = f"; last update{subject}: {evidence.last_update}" if evidence.last_update else ""
-    error = f"; typical error at {evidence.node}: {evidence.error}" if evidence.error else ""
+    text = evidence.error.removesuffix(".")  # the caller ends the sentence
+    error = f"; typical error at {evidence.node}: {text}" if text else ""
     return update + error
