@@ -423,12 +423,15 @@ def test_a_run_under_nohup_goes_on_when_its_terminal_is_gone(tmp_path, env):
 @pytest.mark.integration
 @pytest.mark.parametrize(
     "variables",
-    [
-        {"SPLITBRAIN_STATE": "/proc/none"},
-        {"HOME": "/proc/none"},
-        {"HOME": "/dev/null"},
-        {"XDG_STATE_HOME": "/dev/null/x"},
-    ],
+    sweep(
+        [
+            {"SPLITBRAIN_STATE": "/proc/none"},
+            {"HOME": "/proc/none"},
+            {"HOME": "/dev/null"},
+            {"XDG_STATE_HOME": "/dev/null/x"},
+        ],
+        few=1,
+    ),
     ids=str,
 )
 def test_doctor_and_auto_know_where_no_undo_log_can_be_kept(splitbrain, monkeypatch, tmp_path, variables):

@@ -26,8 +26,13 @@ def scoreboard(*words, code=0):
     return json.loads(done.stdout)
 
 
-@pytest.mark.release
-@with_revisions
+@pytest.mark.parametrize(
+    "revision",
+    [
+        pytest.param(FIRST, id="first", marks=pytest.mark.slow),
+        pytest.param(LATEST, id="latest", marks=pytest.mark.release),
+    ],
+)
 def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else(revision):
     found = scoreboard(*(f"--mutant={mutant}" for mutant in SAMPLE), "--seeds", 6, "--revision", revision)
     assert all(f"--revision {revision} " in row["command"] for row in found["mutants"])

@@ -216,6 +216,7 @@ def merge_and_gate(splitbrain, *campaigns, code):
     return summary(out)
 
 
+@pytest.mark.slow
 def test_a_merged_campaign_is_completed_shard_by_shard(splitbrain):
     first, second, third = (run_shard(splitbrain, f"{index}/3") for index in (1, 2, 3))
     merged = merge_and_gate(splitbrain, third, code=2)
@@ -226,6 +227,7 @@ def test_a_merged_campaign_is_completed_shard_by_shard(splitbrain):
     assert (len(merged["runs"]), merged["missing"]) == (4, [])
 
 
+@pytest.mark.slow
 def test_a_shard_of_another_split_does_not_replace_the_one_with_its_index(splitbrain):
     half, *thirds = (run_shard(splitbrain, shard) for shard in ("1/2", "2/3", "3/3"))
     merged_half = merge_and_gate(splitbrain, half, code=2)["campaign"]

@@ -87,7 +87,7 @@ def test_a_campaign_does_not_start_if_its_revision_lacks_an_option(load, tmp_pat
         create_campaign(tmp_path / "store", load("revision = 4\npreload = 10"))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_the_runs_keep_their_revisions_through_shards_a_resume_and_a_merge(tmp_path):
     options = (*EXPLORING, "--revision", "2,4", "--seeds", "1..1", "--keep", "all")
     for index in (1, 2):

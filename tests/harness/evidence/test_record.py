@@ -83,7 +83,8 @@ def assert_power_fails_at_the_primary(run, state):
     assert results["faults"][1]["evidence"]["lost"]["n3"]["bytes"] > 0
 
 
-@pytest.mark.parametrize("state", [pytest.param(state, marks=[slow] * (state != "killed")) for state in POWER_FAILURES])
+@slow
+@pytest.mark.parametrize("state", POWER_FAILURES)
 def test_all_power_fails_even_at_a_node_that_another_fault_holds(run, state):
     assert_power_fails_at_the_primary(run, state)
 

@@ -86,6 +86,7 @@ def test_a_new_member_that_never_becomes_ready_is_the_fault_of_the_system(run):
     assert all(excuse["is_certain"] and not excuse["used_by"] for excuse in results["excuses"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("adapter", "warns"), [("Unconfirmed", True), ("Confirmed", False)])
 def test_a_change_of_membership_warns_unless_status_confirms_it(run, adapter, warns):
     results = run(adapter, ADD)

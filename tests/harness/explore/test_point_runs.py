@@ -239,7 +239,7 @@ def test_the_correct_store_is_valid_in_every_profile(run, seed):
     assert results["verdict"] == "valid", results["reason"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_file_that_the_first_start_never_synced_is_lost_and_named(run, splitbrain):
     results = run("unsynced", "explore:points-first-start")
     (loss,) = results["faults"][0]["evidence"]["lost"].values()

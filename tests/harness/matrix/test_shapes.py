@@ -86,7 +86,7 @@ def limit_examples(count):
 
 @needs_simulator
 @pytest.mark.integration
-@limit_examples(3)
+@limit_examples(2)
 @given(case=draw_cases())
 def test_the_laws_hold_in_a_few_combinations(tmp_path_factory, case):
     check_case(case, tmp_path_factory.mktemp("case"))
@@ -102,17 +102,15 @@ def test_the_laws_hold_in_many_combinations(tmp_path_factory, case):
 
 @needs_simulator
 @pytest.mark.integration
-@limit_examples(2)
-@given(addition=draw_additions())
-def test_a_few_added_defects_improve_no_verdict(tmp_path_factory, addition):
-    check_added_flaw(*addition, tmp_path_factory.mktemp("case"))
+def test_an_added_defect_does_not_improve_the_verdict_of_a_sample(tmp_path):
+    check_added_flaw(Case.parse("register/any/deletes-ignored"), "third-read-only", tmp_path)
 
 
 @needs_simulator
 @pytest.mark.slow
 @limit_examples(15)
 @given(addition=draw_additions())
-def test_many_added_defects_improve_no_verdict(tmp_path_factory, addition):
+def test_added_defects_improve_no_verdict(tmp_path_factory, addition):
     check_added_flaw(*addition, tmp_path_factory.mktemp("case"))
 
 

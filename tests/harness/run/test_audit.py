@@ -276,8 +276,7 @@ def test_a_single_node_that_stays_read_only_has_not_recovered(run_store, revisio
             ("scan", "read-only", ["put", "delete"]),
             *((workload, "read-only", ["commit"]) for workload in TRANSACTIONS),
             ("cas-register", "no-cas", ["cas"]),
-        ],
-        always=3,
+        ]
     ),
 )
 def test_a_node_that_refuses_a_kind_of_operation_has_not_recovered(run_store, workload, ailment, kinds):
@@ -297,8 +296,7 @@ def test_a_node_that_refuses_a_kind_of_operation_has_not_recovered(run_store, wo
             *((workload, "aborts", ["commit", "read"]) for workload in reversed(TRANSACTIONS)),
             ("feed", "denies-deletes", ["delete"]),
             ("feed", "expires-watches", ["watch"]),
-        ],
-        always=2,
+        ]
     ),
 )
 def test_an_answer_that_is_no_success_does_not_show_recovery(run_store, workload, ailment, kinds):
@@ -308,7 +306,7 @@ def test_an_answer_that_is_no_success_does_not_show_recovery(run_store, workload
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("roles", ["followers-refuse", "followers-read"])
+@pytest.mark.parametrize("roles", sweep(["followers-refuse", "followers-read"]))
 def test_a_cluster_whose_only_writer_stays_read_only_has_not_recovered(run_store, roles):
     run = run_store(adapter="WithLeader", roles=roles, ailment="read-only", scenario=restart("n1"))
     assert_struck(run, "read-only", "n1")
@@ -368,7 +366,7 @@ def test_an_audit_outlasts_a_node_that_is_expected_to_exit_regularly(run_store, 
     assert run.results.audit.keys_by_node[node] == run.results.audit.keys > ailing_server.MAX_REQUESTS
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_an_expected_exit_does_not_excuse_a_node_that_takes_no_update(run_store):
     run = run_store(ailment="exits-on-update", recovery_timeout=2)
     assert_struck(run, "exits-on-update")
@@ -470,7 +468,7 @@ MAY_LAG = {
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("promise", sweep(MAY_LAG, always=2))
+@pytest.mark.parametrize("promise", sweep(MAY_LAG))
 def test_a_replica_may_lag_for_less_than_the_recovery_timeout(run_store, promise):
     run = run_store(ailment="lags", **MAY_LAG[promise])
     assert_struck(run, "lags")
@@ -479,7 +477,7 @@ def test_a_replica_may_lag_for_less_than_the_recovery_timeout(run_store, promise
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("promise", sweep(MAY_LAG, always=2))
+@pytest.mark.parametrize("promise", sweep(MAY_LAG))
 def test_a_replica_may_not_lag_for_ever(run_store, promise):
     options = MAY_LAG[promise]
     run = run_store(ailment="frozen", **options)
@@ -497,7 +495,7 @@ def test_every_reply_counts_where_no_lag_is_allowed(run_store, workload):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("ailment", ["lacks-key", "lacks-keys"])
+@pytest.mark.parametrize("ailment", sweep(["lacks-key", "lacks-keys"]))
 @pytest.mark.parametrize("workload", sweep(["register", "set", "counter", "log"]))
 def test_replicas_that_differ_are_named_with_the_earliest_key(run_store, workload, ailment):
     run = run_store(workload, ailment=ailment, scenario=restart("n2", after="1ms"), **SEVERAL_KEYS)
@@ -534,14 +532,14 @@ ONE_CLIENT = {"nodes": 1, "concurrency": "1", "scenario": None, "nemesis": "none
 """Many keys, and no race that could let a compare-and-set come first by chance."""
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_cas_that_ignores_its_condition_on_an_absent_key_is_found(run_store):
     run = run_store("cas-register", ailment="careless-cas", onset="always", **ONE_CLIENT)
     assert_struck(run, "careless-cas", "n1")
     assert_failed(run, "linearizable")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_cas_that_fails_on_an_absent_key_is_valid(run_store):
     run = run_store("cas-register", **ONE_CLIENT)
     first_updates = {}
@@ -563,6 +561,7 @@ def test_an_ignored_write_error_is_read_before_it_is_overwritten(run_store):
     assert_failed(run, "linearizable")
 
 
+@pytest.mark.slow
 @pytest.mark.local
 def test_a_write_error_that_the_client_is_told_is_valid(run_store):
     run = run_store(nodes=1, scenario=WRITE_ERROR, **REAL_NODES)
@@ -577,7 +576,7 @@ CRASHED_FIRST_START = {"nodes": 2, "onset": "lost-identity", "scenario": FIRST_S
 
 
 @pytest.mark.local
-@pytest.mark.parametrize("ailment", sweep(["read-only", "deaf"]))
+@pytest.mark.parametrize("ailment", sweep(["read-only", "deaf"], always=0))
 def test_a_node_must_serve_after_a_crash_in_its_first_start(run_store, ailment):
     run = run_store(ailment=ailment, **CRASHED_FIRST_START)
     assert_struck(run, ailment)
@@ -585,6 +584,7 @@ def test_a_node_must_serve_after_a_crash_in_its_first_start(run_store, ailment):
     assert_error_quoted(run, ailment)
 
 
+@pytest.mark.slow
 @pytest.mark.local
 def test_a_follower_need_not_take_updates_after_a_crash_in_its_first_start(run_store):
     run = run_store(roles="followers-read", **CRASHED_FIRST_START)

@@ -88,6 +88,7 @@ def test_earlier_revisions_wait_in_each_round():
     assert played.end - played.begin > CONVERGENCE_S
 
 
+@pytest.mark.slow
 def test_the_rounds_of_a_custom_workload_wait_only_until_the_replicas_agree():
     run = run_store("Converges", workload=f"{WORKLOADS}:Unaudited", time_limit=8)
     run.assert_valid()

@@ -180,7 +180,7 @@ def test_a_key_that_only_one_leader_refuses_causes_a_warning(run_store, obligati
             ("ForwardingStore", "explore:elections,-kill", {"transfer"}),
             ("InMemory", "explore:elections", {"transfer"}),
         ],
-        few=2,
+        few=1,
     ),
 )
 def test_every_copy_is_read_with_the_faults_that_the_run_allows(run_store, obligations, adapter, nemesis, faults):
@@ -226,6 +226,7 @@ def test_a_closing_fault_that_cannot_be_used_causes_a_warning(run_store, adapter
     assert bool(list_closing(run)) != warns
 
 
+@pytest.mark.slow
 def test_closing_faults_do_not_count_as_tested(run_store):
     run = run_store()
     assert {request.name for request in run.results.requests if request.kind == "fault" and request.count} == {"disk"}

@@ -82,6 +82,7 @@ def test_a_run_stays_within_a_declared_quota(run_store):
     assert not outcome.unmet
 
 
+@pytest.mark.slow
 def test_an_undeclared_quota_only_warns_and_names_the_attribute(run_store):
     outcome = run_store("register/quota/none rate=120")
     assert outcome.run.verdict == "valid", outcome
@@ -108,6 +109,7 @@ def test_ignored_deletes_are_invalid(run_store):
     assert outcome.run.verdict == "invalid", outcome
 
 
+@pytest.mark.slow
 def test_slower_reads_do_not_turn_a_late_recovery_valid(run_store):
     for flaws in ("stall", "stall+drowsy"):
         outcome = run_store(f"register/any/{flaws}")
@@ -123,7 +125,7 @@ def test_a_dead_replica_is_invalid_and_the_reason_names_the_attribute(run_store)
     assert "may_rejoin_as_standby" in outcome.run.reason
 
 
-@pytest.mark.parametrize("shape", sweep(["witness", "late-joiner"], few=1))
+@pytest.mark.parametrize("shape", sweep(["witness", "late-joiner"], few=0))
 def test_a_node_that_did_not_serve_does_not_hide_a_dead_replica(run_store, shape):
     outcome = run_store(f"register/{shape}/dead-replica")
     assert outcome.run.verdict == "invalid", outcome
@@ -205,6 +207,7 @@ def test_an_unserved_key_is_reported_with_its_last_update_and_the_clients_error(
     assert_evidence(outcome, evidence, "unreadable")
 
 
+@pytest.mark.slow
 def test_a_read_only_key_is_reported_with_the_error_of_its_owner(run_store):
     # The other two nodes refuse the key more often, but only because it is not theirs.
     outcome = run_store("register/hash/old-read-only has_one_error=False")

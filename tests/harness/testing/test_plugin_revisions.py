@@ -41,7 +41,7 @@ def list_notices(result):
     return [line for line in result.outlines if line.startswith("test_store.py::test_it") and "revision=" in line]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_new_test_finds_what_run_finds_and_prints_how_to_repeat_it(run_marked, tmp_path):
     result, run = run_marked(FORGETFUL, "--splitbrain-seeds", "1")
     result.assert_outcomes(failed=1)

@@ -343,7 +343,7 @@ def test_the_methods_that_an_adapter_defines_decide_what_it_lacks():
 @needs_simulator
 @pytest.mark.parametrize(
     ("adapter", "outcome"),
-    sweep([("Members", "right"), ("UnrepeatableMembers", "change"), ("HalfMembers", "change")], few=1),
+    sweep([("Members", "right"), ("UnrepeatableMembers", "change"), ("HalfMembers", "change")], few=0),
 )
 def test_try_exercises_the_methods(tmp_path, adapter, outcome):
     steps = json.loads(run_command(tmp_path, "try", name_of(adapter), "--env", "sim", "--json").stdout)["steps"]
