@@ -12,7 +12,7 @@ passed = cli_json("show", "stored/passed")
 assert (passed["verdict"], passed["faults"]) == ("valid", {"kill": 1})
 failed = cli_json("show", "stored/failed", code=(0, 1))
 assert failed["verdict"] == "invalid"
-assert "write no longer succeeds" in failed["signature"]
+assert failed["signature"]["rule"] == "write no longer succeeds"
 for name in ("passed", "failed"):
     cli("report", f"stored/{name}")
 
