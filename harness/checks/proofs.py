@@ -162,11 +162,19 @@ class Proofs:
     def select_owed_reads(self, node: Node, keys: Sequence[Key], max_keys: int | None) -> list[Key]:
         """Return those of the keys that the node must read. A key above all that it has read may be another node's."""
         if not self.reads_any_key(node, max_keys):
-            return []
+            return [key for key in keys if self._is_on_every_node(key)]
         if not self._workload.has_independent_keys:
             return list(keys)
         highest = max((key for key in self._calmly_read[node] if isinstance(key, int)), default=-1)
         return [key for key in keys if (isinstance(key, int) and key <= highest) or self.has_served_key(node, key)]
+
+    def _is_on_every_node(self, key: Key) -> bool:
+        """Return whether all nodes are replicas that have read the key. Such a key has no other node to move to."""
+        read_kind = self._workload.read_kind
+        return read_kind is not None and all(
+            self.is_replica(read_kind, node) and key in self._calmly_read[node] and not self._calmly_refused[node]
+            for node in self._nodes
+        )
 
     def is_usual(self, error: object) -> bool:
         """Return whether the undisturbed cluster has given such an error too. That never decides a verdict."""

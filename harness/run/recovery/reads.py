@@ -150,7 +150,8 @@ class _RefusedReads(OpenObligation):
         return self._describe_failure(replace(self.leave_untried(), outcome=FAILED, evidence=evidence))
 
     def _describe_failure(self, failure: Obligation) -> Obligation:
-        problem = f"{self._node} cannot read {name_key(self._subject, self._keys[0])}, although it read any key before"
+        name = name_key(self._subject, self._keys[0])
+        problem = f"{self._node} cannot read {name}, although it refused no key before the faults"
         return replace(failure, problem=problem, rule="a node no longer serves a key")
 
     def leave_untried(self, problem: str = "") -> Obligation:

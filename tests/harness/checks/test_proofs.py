@@ -83,3 +83,16 @@ def read_keys(node, keys, outcome="ok"):
 def test_a_replica_owes_reads_only_if_it_has_read_any_key(reads, owed):
     proofs = prove([*take_turns("read"), *reads])
     assert proofs.select_owed_reads("n1", [3, 4, 1000], max_keys=None) == owed
+
+
+@pytest.mark.parametrize(
+    ("steps", "owed"),
+    [
+        pytest.param([*take_turns("read", NODES), *read_keys("n1", [2])], [1], id="only the key that all have read"),
+        pytest.param(take_turns("read"), [], id="it may move to the third node"),
+        pytest.param([*take_turns("read"), *read_keys("n3", [1])], [], id="it has moved"),
+        pytest.param([*take_turns("read", NODES), *read_keys("n3", [2], "fail")], [], id="other keys are sharded"),
+    ],
+)
+def test_with_few_keys_a_replica_owes_those_that_are_on_every_node(steps, owed):
+    assert prove(steps).select_owed_reads("n1", [1, 2], max_keys=None) == owed

@@ -9,7 +9,7 @@ from functools import cache
 import pytest
 
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
-from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, NEW_KEY, OLD_KEY, ONE_NODE
+from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, NEW_KEY, OLD_KEY, ONE_NODE, READS
 from splitbrain.harness.environments.sim.programs import support
 from support.shaped_cases import Case, play
 from support.shaped_rules import COMMON_ERROR, MAX_KEYS, NODES, VICTIM
@@ -130,6 +130,13 @@ def test_a_node_that_did_not_serve_does_not_hide_a_dead_replica(run_store, shape
     outcome = run_store(f"register/{shape}/dead-replica")
     assert outcome.run.verdict == "invalid", outcome
     assert {each.nodes for each in list_failures(outcome)} == {(VICTIM,)}
+
+
+@pytest.mark.parametrize("workload", sweep(["watch", "feed"], few=0))
+def test_a_replica_must_read_the_keys_of_a_workload_with_streams(run_store, workload):
+    outcome = run_store(f"{workload}/any/unreadable-at-one")
+    assert outcome.run.verdict == "invalid", outcome
+    assert find_failure(outcome, READS).nodes == (VICTIM,)
 
 
 def test_a_deaf_node_keeps_the_signature_that_baselines_know(run_store):
