@@ -190,7 +190,7 @@ def test_a_retry_follows_its_bug_to_another_context(retry):
 @pytest.mark.slow
 def test_a_retry_in_other_contexts_counts_each_crash_and_one_pass(retry):
     results, sweep = retry("none", UNLINKED)
-    contexts = {fault["point"]["context"] for fault in results["faults"]}
+    contexts = {fault["point"]["context"] for fault in results["faults"] if not fault.get("is_closing")}
     assert results["verdict"] == "valid", results["reason"]
     assert len(contexts) > 1
     assert set(sweep.contexts.hits["points-service"][UNLINKED]) == contexts
