@@ -49,6 +49,7 @@ class Proofs:
         self._nodes = nodes
         self._workload = workload
         self._is_calm = True
+        self._is_audited = False
         self._turns = Counter[Cell]()
         self._streaks = defaultdict[Key, dict[tuple[str, frozenset[Node]], _Streak]](dict)
         self._served: dict[Cell, dict[Key, None]] = {}
@@ -76,6 +77,11 @@ class Proofs:
 
     def note_calm(self) -> None:
         self._is_calm = True
+        self._is_audited = False
+
+    def note_audit(self) -> None:
+        """Stop learning which keys a node has. Otherwise its refusals in an audit without faults would excuse it."""
+        self._is_audited = True
 
     def note_completion(self, cell: Cell, completion: Event) -> None:
         keys = self._workload.find_keys(completion)
@@ -92,7 +98,7 @@ class Proofs:
         is_read = cell.kind == self._workload.read_kind
         if is_read:
             self._calmly_refused[cell.node].discard(key)
-        if is_read and self._is_calm:
+        if is_read and self._is_calm and not self._is_audited:
             self._calmly_read[cell.node].add(key)
         if self._is_calm:
             self._count_turns(cell, key)
@@ -110,7 +116,8 @@ class Proofs:
                 self._turns[member] = max(self._turns[member], turns)
 
     def _note_refusal(self, cell: Cell, key: Key) -> None:
-        if cell.kind == self._workload.read_kind and cell in self._served:  # or else the node may not have joined yet
+        has_joined = cell in self._served
+        if cell.kind == self._workload.read_kind and has_joined and not self._is_audited:
             self._calmly_refused[cell.node].add(key)
         # A follower that refuses updates may still take turns to read.
         reads = self._workload.reads
@@ -151,7 +158,7 @@ class Proofs:
     def has_served_key(self, node: Node, key: Key) -> bool:
         return any(cell.node == node and key in keys for cell, keys in self._served.items())
 
-    def reads_any_key(self, node: Node, max_keys: int | None) -> bool:
+    def _reads_any_key(self, node: Node, max_keys: int | None) -> bool:
         """Return whether the node has shown that it has all keys, and not only the keys of some shards."""
         read_kind = self._workload.read_kind
         if read_kind is None or not self.is_replica(read_kind, node) or self._calmly_refused[node]:
@@ -161,7 +168,7 @@ class Proofs:
 
     def select_owed_reads(self, node: Node, keys: Sequence[Key], max_keys: int | None) -> list[Key]:
         """Return those of the keys that the node must read. A key above all that it has read may be another node's."""
-        if not self.reads_any_key(node, max_keys):
+        if not self._reads_any_key(node, max_keys):
             return [key for key in keys if self._is_on_every_node(key)]
         if not self._workload.has_independent_keys:
             return list(keys)

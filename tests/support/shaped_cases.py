@@ -216,13 +216,13 @@ def _format_tuning(case):
     return ",".join(f"{name}={value}" for name, value in settings.items())
 
 
-def play(case, directory):
-    """Run the case in the simulator, keep the run in the directory, and return the `Outcome`."""
+def run_steps(case, steps, directory):
+    """Run the case's store through the steps of a scenario, and return the run."""
     test = define_case(
         system=_choose_adapter(case),
         workload=case.workload,
         tuning=_format_tuning(case),
-        scenario=_list_steps(case),
+        scenario=steps,
         env="sim",
         nodes=len(rules.NODES),
         time_limit=0.1,  # one round
@@ -232,7 +232,12 @@ def play(case, directory):
         seed=case.seed,
         revision=case.revision,
     )
-    run = run_case(test, directory)
+    return run_case(test, directory)
+
+
+def play(case, directory):
+    """Run the case in the simulator, keep the run in the directory, and return the `Outcome`."""
+    run = run_steps(case, _list_steps(case), directory)
     logs = [(run.directory / node / "node.log").read_text() for node in rules.NODES]
     assert not any("Traceback" in log for log in logs), f"the store is broken: {run.directory}"
     records = [json.loads(line) for line in logs[0].splitlines() if line.startswith("{")]

@@ -25,6 +25,7 @@ from splitbrain.harness.run.recovery.subject import Subject
 
 async def audit(subject: Subject, attempt: Attempt) -> Findings:
     """Return the outcome of each obligation, and what follows from these outcomes."""
+    subject.successes.proofs.note_audit()
     return await _Audit(subject, attempt).run()
 
 

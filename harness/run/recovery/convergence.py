@@ -67,18 +67,18 @@ async def read_if_needed(subject: Subject, attempt: Attempt, replicas: ReplicaRe
     failed = await _complete_final_reads(subject, replicas, first_index)
     if not failed:
         return Findings()
-    required = _list_full_replicas(subject)
-    findings = Findings(without_final_reads=tuple(node for node in failed if node in required))
+    owing = tuple(node for node, keys in failed.items() if _owes_final_read(subject, node, keys))
+    findings = Findings(without_final_reads=owing)
     return findings + report_unconfirmed(f"some final reads failed at {', '.join(failed)}")
 
 
-def _list_full_replicas(subject: Subject) -> list[Node]:
-    """Return the nodes that must answer the final reads of every key."""
+def _owes_final_read(subject: Subject, node: Node, keys: Sequence[Key]) -> bool:
+    """Return whether the node must answer the final read of one of the keys."""
     successes = subject.successes
     if not subject.test.behaviour.has_obligations:
-        return list(subject.cluster.list_required()) if successes.is_replicated else []
-    max_keys = subject.cluster.system.max_keys
-    return [node for node in subject.list_bound_nodes() if successes.proofs.reads_any_key(node, max_keys)]
+        return successes.is_replicated and node in subject.cluster.list_required()
+    owed = successes.proofs.select_owed_reads(node, keys, subject.cluster.system.max_keys)
+    return bool(owed) and node in subject.list_bound_nodes()
 
 
 async def _wait_for_agreement(subject: Subject, attempt: Attempt, replicas: ReplicaReads) -> None:
@@ -100,10 +100,10 @@ def would_pass(subject: Subject, replicas: ReplicaReads, keys: Set[Key]) -> bool
     return predict_verdict(subject, keys, answers) is Verdict.VALID
 
 
-async def _complete_final_reads(subject: Subject, replicas: ReplicaReads, first_index: int) -> list[Node]:
+async def _complete_final_reads(subject: Subject, replicas: ReplicaReads, first_index: int) -> dict[Node, list[Key]]:
     """Give each answer in the audit a final read at the same node, unless it has had one since that event.
 
-    Returns the nodes at which that has failed.
+    Returns the keys for which that has failed, by node.
     """
     test = subject.test
     clients = subject.clients
@@ -130,7 +130,7 @@ async def _complete_final_reads(subject: Subject, replicas: ReplicaReads, first_
                 failures = 0
 
     await clients.on_all(range(test.concurrency), read_on)
-    return [node for node, keys in unread.items() if keys]
+    return {node: keys for node, keys in unread.items() if keys}
 
 
 def predict_verdict(subject: Subject, keys: Set[Key], answers: Sequence[tuple[Key, object]]) -> Verdict | None:

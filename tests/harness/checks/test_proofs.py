@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.checkers.history import Event
+from splitbrain.harness.checks.proofs import Cell
 from splitbrain.harness.checks.successes import SuccessTable
 from splitbrain.harness.testing.keywords import define_case
 
@@ -96,3 +97,12 @@ def test_a_replica_owes_reads_only_if_it_has_read_any_key(reads, owed):
 )
 def test_with_few_keys_a_replica_owes_those_that_are_on_every_node(steps, owed):
     assert prove(steps).select_owed_reads("n1", [1, 2], max_keys=None) == owed
+
+
+@pytest.mark.parametrize(("is_audited", "owed"), [(True, [3]), (False, [])])
+def test_a_refusal_in_an_audit_does_not_take_back_a_proof(is_audited, owed):
+    proofs = prove([*take_turns("read"), *read_keys("n1", range(20))])
+    if is_audited:
+        proofs.note_audit()
+    proofs.note_completion(Cell("read", "n1"), Event(type="fail", process=0, f="read", key=3, value=None))
+    assert proofs.select_owed_reads("n1", [3], max_keys=None) == owed

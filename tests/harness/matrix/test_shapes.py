@@ -65,6 +65,16 @@ def test_the_laws_hold(tmp_path, cell):
     check_cell(cell, tmp_path)
 
 
+@needs_simulator
+@pytest.mark.slow
+@pytest.mark.rotated
+@pytest.mark.parametrize("workload", ["register", "eventual-register", "watch"])
+@pytest.mark.parametrize("shape", ["partial", "hash", "range", "leader", "witness", "late-joiner"])
+def test_a_correct_system_is_valid_without_faults(tmp_path, shape, workload):
+    # Such a run has no survey, so its audit rests on the few keys of the workload.
+    cases.run_steps(Case(workload, shapes=(shape,)), ["wait 3s"], tmp_path).assert_valid()
+
+
 # -- combinations
 
 

@@ -78,8 +78,11 @@ def test_the_last_phase_finds_what_the_only_round_was_too_early_for():
 
 
 @pytest.mark.slow
-def test_a_replica_without_final_reads_is_not_known_to_agree():
-    assert run_store("FallsSilent").results.checks["recovery"].verdict == "unknown"
+@pytest.mark.parametrize(
+    "options", [{}, {"revision": 6}, {"revision": 6, "scenario": None, "nemesis": "none"}], ids=["5", "6", "no faults"]
+)
+def test_a_replica_without_final_reads_is_not_known_to_agree(options):
+    assert run_store("FallsSilent", **options).results.checks["recovery"].verdict == "unknown"
 
 
 @pytest.mark.slow
