@@ -145,6 +145,10 @@ class Auditable(Workload):
         """Return whether the completion shows that its kind of operation works."""
         return completion.type == "ok"
 
+    def notes_new_client(self, completion: Event) -> bool:
+        """Return whether the operation was not sent, and only records that its client's sessions have ended."""
+        return False
+
     async def run_probe(self, probe: Probe) -> None:
         """Perform an operation of the probe's kind on a fresh key, such that it must succeed. Raises `NoSuccess`."""
         value = None if probe.kind == self.read_kind else probe.new_value()

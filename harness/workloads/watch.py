@@ -404,6 +404,9 @@ class Watch(Auditable):
         reply = parse_reply(completion)
         return reply is not None and bool(reply.events) and reply.expired is None
 
+    def notes_new_client(self, completion: Event) -> bool:
+        return completion.error == _REPLACED
+
     def build_preload(self, key: int, value: int, thread: int) -> Template:
         return Template("put", key, [_NAMES[1], f"{_PRELOADED}{value}"])
 

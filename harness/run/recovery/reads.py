@@ -45,13 +45,23 @@ class EveryKey(OpenObligation):
         self._refused = self._list_starved(self._refused) or self._choose_refused_key()
         for node in self._order_nodes():
             if self._list_starved(self._refused):
-                await self._request(self._refused, [self._subject.clients.find_thread(node)])
+                await self._request_at(node)
         if self._list_starved(self._refused):
             return False
         progress = self.progress
         await self._request_all(None)
         # The check of the history judges a key that was answered, but for example not drained.
         return not self._unserved or (self.progress == progress and not self._list_starved(self._unserved))
+
+    async def _request_at(self, node: Node) -> None:
+        """Ask one node for the refused key. A call that was never sent says nothing about the node."""
+        subject = self._subject
+        threads = [subject.clients.find_thread(node)]
+        first_index = len(subject.recorder)
+        await self._request(self._refused, threads)
+        is_cut_short = any(map(subject.audited.notes_new_client, subject.recorder.peek(first_index)))
+        if is_cut_short and self._list_starved(self._refused):
+            await self._request(self._refused, threads)
 
     async def _request_all(self, end_ns: int | None) -> None:
         """Ask the nodes that answer together, and then each alone, for a shard. One thread then avoids contention."""

@@ -71,6 +71,12 @@ def test_a_replica_may_rejoin_as_a_standby_if_the_adapter_says_so(run_store):
     assert outcome.run.verdict == "valid", outcome
 
 
+@pytest.mark.slow
+def test_the_new_connections_of_the_last_try_do_not_fail_a_slow_store_with_streams(run_store):
+    outcome = run_store("feed/late-joiner+standby/sluggish fault=restart work_s=3 rate=120 seed=27")
+    assert outcome.run.verdict == "valid", outcome
+
+
 # -- quotas
 
 
