@@ -106,6 +106,11 @@ class Findings(Struct, frozen=True, kw_only=True):
         )
 
     @property
+    def has_passed(self) -> bool:
+        """Whether there is neither a failure nor a lag."""
+        return not self.failures and self.lag is None
+
+    @property
     def unserved(self) -> Unserved:
         return next((failure for failure in self.failures if isinstance(failure, Unserved)), Unserved(()))
 

@@ -48,6 +48,20 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether a built-in workload keeps to the adapter's `max_keys`."""
     closes_clients_in_order: bool = False
     """Whether the clients of a simulated program are closed in an order that does not depend on the heap."""
+    audits_followers: bool = False
+    """Whether the look at every copy also reads all keys through the followers, before and after they have led."""
+    substitutes_new_keys: bool = False
+    """Whether an audit probes one shared key, and in the end the empty keys, once `max_keys` allows no new keys."""
+    samples_every_node: bool = False
+    """Whether the sample of old keys has a key of each node, however small the node's shard is."""
+    waits_before_sample: bool = False
+    """Whether an eventually consistent system gets its whole time to converge before the sample is given up."""
+    prefers_answering_nodes: bool = False
+    """Whether an obligation's last tries begin without the nodes that hang, and a drain ends where it is served."""
+    follows_sole_node: bool = False
+    """Whether more updates go to the only node that accepts a key, even if the other nodes never answer."""
+    allows_slow_streams: bool = False
+    """Whether the time for streams to catch up grows with the operation timeout."""
 
 
 _FIRST = Behaviour()
@@ -71,13 +85,23 @@ _SIXTH = replace(
     limits_keys=True,
     closes_clients_in_order=True,
 )
+_SEVENTH = replace(
+    _SIXTH,
+    audits_followers=True,
+    substitutes_new_keys=True,
+    samples_every_node=True,
+    waits_before_sample=True,
+    prefers_answering_nodes=True,
+    follows_sole_node=True,
+    allows_slow_streams=True,
+)
 
-BEHAVIOURS: Mapping[int, Behaviour] = {1: _FIRST, 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH}
+BEHAVIOURS: Mapping[int, Behaviour] = {1: _FIRST, 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH, 7: _SEVENTH}
 
 FIRST: Final = min(BEHAVIOURS)
 LATEST: Final = max(BEHAVIOURS)
 
-Revision = Literal[2, 3, 4, 5, 6]
+Revision = Literal[2, 3, 4, 5, 6, 7]
 """The revisions that a test can store. A test without a revision has the first."""
 
 

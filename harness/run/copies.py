@@ -1,8 +1,8 @@
 """Look at every copy of the data: read the keys under each leader, restart all nodes, and read under each again.
 
 An examination sees only the copy that answers. If reads are forwarded, a follower's copy shows only when it leads, and
-what a node has on its disk shows only after a restart. The order matters, since a restart repairs a damaged cache, and
-an update hides a damaged key. `FinalPhase.examine_every_copy` puts the steps in order.
+what a node has on its disk shows only after a restart. The order matters, since a promotion or a restart may repair a
+damaged copy, and an update hides a damaged key. `FinalPhase.examine_every_copy` puts the steps in order.
 
 The *closing faults* that this needs are marked as such in the history. They are a means of looking, and so do not count
 as faults that the run has tested. Schedules leave them out: a replay injects its own (`Test.closing_faults`).
@@ -119,7 +119,7 @@ class Examiner(Protocol):
 
 
 class Copies:
-    """The closing faults of one cluster, and the reads under each leader. Each step returns whether all is well."""
+    """The closing faults of one cluster, and the reads under each leader."""
 
     def __init__(
         self, session: Session, subject: Subject, nemesis: Nemesis, faults: Sequence[str], examiner: Examiner
@@ -141,7 +141,7 @@ class Copies:
 
     # -- the restart
 
-    async def restart_all(self, companions: Sequence[str]) -> bool:
+    async def restart_all(self, companions: Sequence[str]) -> None:
         """Restart all nodes at once, under the `Fault.closing` requests of the `companions`."""
         self._latest_pass = {}
         for name in companions:
@@ -156,7 +156,6 @@ class Copies:
         else:
             problem = "the disks may not have been read: there is no evidence that all nodes were restarted"
             self._restart = [Obligation(topic=RESTART, outcome=NOT_TRIED, nodes=self._test.nodes, problem=problem)]
-        return await self._examiner.recover()
 
     async def _start(self, name: str, request: Mapping[str, object]) -> Begun | None:
         completion = await self._nemesis.start(name, {**request, IS_CLOSING: True})
@@ -164,8 +163,13 @@ class Copies:
 
     # -- the leaders
 
+    @property
+    def changes_leader(self) -> bool:
+        """Whether `read_under_each_leader` has anything to do."""
+        return self._reads is not None
+
     async def read_under_each_leader(self) -> bool:
-        """Make one pass over the nodes: let each lead, and read the keys through it."""
+        """Make one pass over the nodes: let each lead, and read the keys through it. Return whether all is well."""
         if self._reads is None:
             return True
         readings: dict[Node, Reading] = {}

@@ -61,7 +61,7 @@ class FinalPhase:
     @property
     def has_recovered(self) -> bool:
         """Whether all faults were healed, and the latest examination has found neither a failure nor a lag."""
-        return self._is_serving and self._observations.after_healing[-1].findings.lag is None
+        return not self._healing.has_unhealed_fault and self._observations.after_healing[-1].findings.has_passed
 
     @property
     def _is_serving(self) -> bool:
@@ -165,23 +165,57 @@ class FinalPhase:
 
     async def _read_every_copy(self, has_unread_keys: bool) -> None:
         copies = Copies(self._session, self._create_subject(), self._actors.nemesis, self._closing_faults, self)
-        is_well = await copies.read_under_each_leader()
-        may_restart = RestartFault.name in self._closing_faults or self.has_closing_restart
-        if is_well and may_restart and has_unread_keys and not copies.has_read_everything:
-            is_well = await self.confirm_service()  # the restart might repair keys that are still unread
-        if is_well and may_restart and not self._has_violation():
-            companions = [ClockFault.name] if self._has_closing_skew() else []
-            if await copies.restart_all(companions):
-                await copies.read_under_each_leader()
+        if self._test.behaviour.audits_followers:
+            await self._read_followers_and_leaders(copies, has_unread_keys)
+            has_failed = not self._observations.after_healing[-1].findings.has_passed
+            read_as_leader = {}
+        else:
+            await self._read_leaders(copies, has_unread_keys)
+            has_failed = bool(self._observations.after_healing[-1].findings.failures)
+            read_as_leader = copies.served_keys
 
         recoveries = self._observations.recoveries
         findings = copies.summarize() + Findings(end_ns=self._environment.now_ns())
         recovery = Recovery(findings=findings, round_number=self._session.keys.round_number)
-        if self._observations.after_healing[-1].findings.failures:
+        if has_failed:
             recoveries.insert(-1, recovery)  # the results describe the last examination, which has failed
             return
         recoveries.append(recovery)
-        await self._examine(replace(self._create_subject(), read_as_leader=copies.served_keys))
+        await self._examine(replace(self._create_subject(), read_as_leader=read_as_leader))
+
+    async def _read_followers_and_leaders(self, copies: Copies, has_unread_keys: bool) -> None:
+        """Inject the closing faults. An audit precedes each step, since a promotion or a restart may repair a copy."""
+        if has_unread_keys and not await self.confirm_service():
+            return
+        if not await copies.read_under_each_leader() or not self._may_restart:
+            return
+        if copies.changes_leader and not await self.confirm_service():
+            return
+        if self._has_violation():
+            return
+        await self._restart_all(copies)
+        await self.heal()
+        if copies.changes_leader and await self.confirm_service():
+            await copies.read_under_each_leader()
+
+    async def _read_leaders(self, copies: Copies, has_unread_keys: bool) -> None:
+        """Inject the closing faults of an earlier revision, which has an audit only if the leaders leave keys out."""
+        if not await copies.read_under_each_leader() or not self._may_restart:
+            return
+        if has_unread_keys and not copies.has_read_everything and not await self.confirm_service():
+            return
+        if self._has_violation():
+            return
+        await self._restart_all(copies)
+        if await self.recover():
+            await copies.read_under_each_leader()
+
+    @property
+    def _may_restart(self) -> bool:
+        return RestartFault.name in self._closing_faults or self.has_closing_restart
+
+    async def _restart_all(self, copies: Copies) -> None:
+        await copies.restart_all([ClockFault.name] if self._has_closing_skew() else [])
 
     async def recover(self) -> bool:
         """See `Examiner`. The next examination reports a failure, without giving the cluster its time again."""

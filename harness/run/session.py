@@ -98,7 +98,7 @@ class Session:
         test = self.test
         pace = Pace(test.concurrency, len(test.nodes), test.rate, self.keys.first_key, test.writers)
         if self.audited_workload is not None and test.behaviour.follows_acceptance:
-            pace = replace(pace, is_update=self.workload.is_update)
+            pace = replace(pace, is_update=self.workload.is_update, follows_sole_node=test.behaviour.follows_sole_node)
         if self.audited_workload is not None and test.behaviour.retires_keys:
             return replace(pace, disruptions=self.cluster.ledger)
         return pace

@@ -20,6 +20,9 @@ from splitbrain.harness.generator.context import Thread, thread_of
 _SHARE = 1 / 3
 """The share of such operations. The others still ask all nodes, since a node that should refuse may fail to do so."""
 
+_SOLE_ACCEPTANCES = 12
+"""If one node alone has accepted this many updates, the other nodes hang. The key may not outlast their timeouts."""
+
 
 class FollowAcceptance(Struct, frozen=True):
     """The operations of a `generator` that updates one key at a time, and in which the last thread is a writer.
@@ -30,7 +33,9 @@ class FollowAcceptance(Struct, frozen=True):
     generator: Generator
     node_count: int
     is_update: Callable[[Event], bool]
+    follows_sole_node: bool = False
     key: Key = None
+    acceptances: int = 0
     accepting: frozenset[int] = frozenset()
     refusing: frozenset[int] = frozenset()
 
@@ -40,11 +45,16 @@ class FollowAcceptance(Struct, frozen=True):
             return None
         answer, rest = step
         if isinstance(answer, Event) and answer.key != self.key and self.is_update(answer):
-            return answer, FollowAcceptance(rest, self.node_count, self.is_update, answer.key)
+            return answer, FollowAcceptance(rest, self.node_count, self.is_update, self.follows_sole_node, answer.key)
         return answer, self._continue_with(rest)
 
+    @property
+    def _do_other_nodes_hang(self) -> bool:
+        has_sole_node = len(self.accepting) == 1 and self.node_count > 1
+        return self.follows_sole_node and has_sole_node and self.acceptances >= _SOLE_ACCEPTANCES
+
     def _choose_context(self, context: Context) -> Context:
-        if not self.refusing:
+        if not self.refusing and not self._do_other_nodes_hang:
             return context
         threads = [thread for thread in context.free if self._find_node(thread) in self.accepting]
         if not threads or context.random.random() >= _SHARE:
@@ -59,6 +69,7 @@ class FollowAcceptance(Struct, frozen=True):
             return updated
         node = {self._find_node(thread_of(event, context.workers))}
         if event.type == "ok":
+            updated = replace(updated, acceptances=self.acceptances + 1)
             return replace(updated, accepting=self.accepting | node, refusing=self.refusing - node)
         if is_answer(event):
             return updated  # a follower may answer a comparison, and yet accept no update

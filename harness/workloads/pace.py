@@ -63,6 +63,10 @@ class Pace(msgspec.Struct, frozen=True):
     """For built-in workloads: whether keys are retired after their first update, even while nothing is disrupted."""
     is_update: Callable[[Event], bool] | None = None
     """For built-in workloads: recognizes updates, if writers are to compete at the nodes that accept updates."""
+    follows_sole_node: bool = False
+    """Whether `competing` takes the silence of all nodes but one for a refusal."""
+    catch_up_s_per_key: float = 1
+    """How much time each key adds to the final phase of streams."""
 
     @property
     def retires_keys(self) -> bool:
@@ -106,7 +110,9 @@ class Pace(msgspec.Struct, frozen=True):
 
     def competing(self, generator: Generator) -> Generator:
         """Return the operations of threads that share a key, with more updates where only some nodes accept them."""
-        return generator if self.is_update is None else FollowAcceptance(generator, self.nodes, self.is_update)
+        if self.is_update is None:
+            return generator
+        return FollowAcceptance(generator, self.nodes, self.is_update, self.follows_sole_node)
 
     def per_key(self, generator: Callable[[int], Generator]) -> Generator:
         """Return an endless generator of operations on many keys, at this rate.

@@ -383,7 +383,7 @@ class Watch(Auditable):
                 cursors |= {Slot(thread, RESTLESS): Cursor() for thread in pollers}
             generators.append(CatchUp(replace(streams, cursors=cursors), int(limit_s * 1e9)))
         # The phase must outlast `limit_s`, after which a stream that has stalled gets its final watch.
-        total_limit_s = 2 * limit_s + len(generators)
+        total_limit_s = 2 * limit_s + len(generators) * pace.catch_up_s_per_key
         return clients(TimeLimit(total_limit_s, phases(*generators)))
 
     def _count_watchers(self, pace: Pace) -> int:

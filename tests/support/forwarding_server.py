@@ -1,4 +1,4 @@
-"""A node of `forwarding_store`. It has its own copy of the data, but forwards every request to the leader.
+"""A node of `forwarding_store`. It has its own copy of the data, but by default forwards every request to the leader.
 
 A file that all nodes append to stands in for consensus. Its entries are updates and changes of leader. The protocol is
 that of `ailing_server`, and a defect likewise prints `struck: DEFECT` when it takes effect.
@@ -16,7 +16,7 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 
 from ailing_server import Connection, Operations, RefusedError, encode, report, sync, write_durably
 
-DEFECTS = [  # each begins when the node first restarts with data
+DEFECTS = [  # each begins when the node restarts with data
     "none",
     "memory",  # the oldest key is missing until the next restart
     "disk",  # the oldest key is missing from the next restart on
@@ -25,13 +25,25 @@ DEFECTS = [  # each begins when the node first restarts with data
     "refuses-key",  # reads of the oldest key fail
     "refuses-all",  # as the leader, the node serves nothing
     "slow-reads",
+    "slow-start",  # there is no leader for `SLOW_START_S`, and updates fail for twice as long
 ]
-SETTINGS = {"defect": DEFECTS, "victim": ["n3", "n2", "n1"], "witness": ["none", "n3"]}
-"""n1 leads at first. The `victim` has the defect, and the `witness` never leads."""
+SETTINGS = {
+    "defect": DEFECTS,
+    "victim": ["n3", "n2", "n1", "all"],
+    "witness": ["none", "n3"],
+    "reads": ["forwarded", "local"],
+    "shows": ["always", "as-follower", "until-promoted", "once-deposed"],
+    "onset": ["1", "2"],
+}
+"""n1 leads at first. The `victim` has the defect, and the `witness` never leads.
+
+`shows` limits damage to the oldest key to a role. `onset` is the number of the restart with which the defect begins.
+"""
 
 ELECTION_S = 2.0
 LAG_S = 1.0
 SLOW_READ_S = 0.2
+SLOW_START_S = 5.0
 _HEARTBEAT_S = 0.1
 _LEAD = "lead"
 
@@ -42,6 +54,8 @@ class Node:
         self._port = configuration["port"]
         self._addresses = configuration["addresses"]
         self._may_lead = self._name != configuration["witness"]
+        self._reads_locally = configuration["reads"] == "local"
+        self._shows = configuration["shows"]
         self._log = os.open(configuration["log"], os.O_CREAT | os.O_RDWR | os.O_APPEND)
         self._offset = 0
         self._values = {}
@@ -49,13 +63,16 @@ class Node:
         self._leads_since_s = 0.0
         self._lock = threading.Lock()
         self._catch_up()
+        self._has_led = self._leader == self._name  # since this start
         self._oldest_key = next(iter(self._values), None)
-        self._restarts = self._count_restarts(Path(configuration["data"]))
-        is_victim = self._name == configuration["victim"] and self._restarts > 0
+        self._restarts = self._count_restarts(Path(configuration["data"])) - int(configuration["onset"]) + 1
+        is_victim = configuration["victim"] in (self._name, "all") and self._restarts > 0
         self._defect = configuration["defect"] if is_victim else "none"
         if self._defect == "no-start" and self._restarts > 1:
             report(self._defect)
             sys.exit(1)
+        self._delay_s = SLOW_START_S if self._defect == "slow-start" else 0
+        self._started_s = time.monotonic()
 
     def _count_restarts(self, data):
         data.mkdir(parents=True, exist_ok=True)
@@ -80,15 +97,20 @@ class Node:
 
     def serve(self, method, *arguments):
         if method == _LEAD and self._may_lead:
+            self._has_led = True
             self._catch_up(_LEAD, self._name)
         self._catch_up()
+        uptime_s = time.monotonic() - self._started_s
+        if method == "status" and uptime_s < self._delay_s:
+            return None
         if method in (_LEAD, "status"):
             return self._leader
-        if self._leader != self._name:
+        is_update = method in ("write", "add")
+        if self._leader != self._name and (is_update or not self._reads_locally):
             return self._ask_leader(method, *arguments)
-        if self._defect == "refuses-all":
+        if self._defect == "refuses-all" or (is_update and uptime_s < 2 * self._delay_s):
             self._refuse()
-        if method in ("write", "add"):
+        if is_update:
             return self._catch_up(*arguments)
         values = {} if self._hides(*arguments) else self._values
         return getattr(Operations(values, has_registers=False), method)(*arguments)
@@ -97,7 +119,7 @@ class Node:
         """Return whether a read of the key finds nothing. Raises `RefusedError`."""
         if self._defect == "slow-reads":
             time.sleep(SLOW_READ_S)
-        if key != self._oldest_key:
+        if key != self._oldest_key or not self._is_in_harmed_role():
             return False
         if self._defect == "refuses-key":
             self._refuse()
@@ -110,6 +132,15 @@ class Node:
             report(self._defect)
         return is_hidden
 
+    def _is_in_harmed_role(self):
+        is_follower = self._leader != self._name
+        return {
+            "always": True,
+            "as-follower": is_follower,
+            "until-promoted": not self._has_led,
+            "once-deposed": is_follower and self._has_led,
+        }[self._shows]
+
     def _refuse(self):
         report(self._defect)
         raise RefusedError(f"because of {self._defect}")
@@ -121,6 +152,7 @@ class Node:
     def watch_leader(self):
         """Take over from a leader that has been silent for long. The node after it in the ring is the first to."""
         names = list(self._addresses)
+        time.sleep(self._delay_s)
         heard_s = time.monotonic()
         while True:
             time.sleep(_HEARTBEAT_S)

@@ -45,6 +45,10 @@ class InMemory(ForwardingStore):
     exclude_faults = ("kill",)
 
 
+class WithQuota(ForwardingStore):
+    max_keys = 8
+
+
 class WithoutFailover(WithoutTransfer):
     has_failover = False
 

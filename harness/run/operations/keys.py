@@ -37,6 +37,8 @@ class KeyScope:
         self.round_number = 1
         self.has_all_keys = False
         """Whether the rounds are over, so that an examination reads every key and leaves nothing for later."""
+        self.rounds_end_index = 0
+        """The length of the history when `has_all_keys` was set. Only audits create keys afterwards."""
         self.preloaded: PreloadedKeys | None = None
         self._test = test
         self._environment = environment
@@ -91,6 +93,13 @@ class KeyScope:
                     quota.take(key)
                 yield key
             key += random.randint(1, _MAX_KEY_STEP)
+
+    def list_unnamed(self) -> list[Key]:
+        """Return the keys that count towards the `quota`, but that no operation has named so far."""
+        if self.quota is None:
+            return []
+        named = {*self._workload.keys(self._recorder.peek()), *self.list_scripted()}
+        return [key for key in self.quota.reusable_keys if key not in named]
 
     def find_idle_key(self) -> int:
         """Return a key without the workload's data. A quota that has room for only one key returns that key."""
@@ -149,6 +158,7 @@ class KeyScope:
     def include_all_keys(self) -> None:
         self._first_index = 0
         self.has_all_keys = True
+        self.rounds_end_index = len(self._recorder)
 
     def list_events(self) -> list[Event]:
         """Return the events of the keys in the scope."""

@@ -44,6 +44,10 @@ class KeyQuota:
         """How many more keys can be set aside. The workload needs at least one."""
         return self.unused_count if self._reusable else max(self.unused_count - 1, 0)
 
+    @property
+    def reusable_keys(self) -> Collection[Key]:
+        return self._reusable.keys()
+
     def note_number(self, number: int) -> None:
         """Note that the values of this number may be in use."""
         self.next_number = max(self.next_number, number + 1)

@@ -49,15 +49,19 @@ class _Audit:
         await self._try_first_operations()
         answering = await updates.warm_up(subject)
         attempt.keep(await updates.read_by_updating(subject, attempt, answering))
-        await self._meet([reads.EveryKey(subject, attempt, keys.FinalOperations.of_attempt(subject, attempt))])
+        replicas = ReplicaReads(subject, attempt)
+        served = await self._read_ahead(replicas)
+        operations = keys.FinalOperations.of_attempt(subject, attempt)
+        await self._meet([reads.EveryKey(subject, attempt, operations, served)])
         if self._findings.unserved_keys or await attempt.is_interrupted():
             return self._finish()
 
         await keys.let_reads_catch_up(subject, attempt)
         # Baselines know the signatures of the adapter's probe, so its failure precedes the others.
         of_adapter = await health.run_adapter_probe(subject, attempt.clock.find_remaining_s())
-        replicas = ReplicaReads(subject, attempt)
-        await self._read_through_every_node(replicas)
+        done = served | replicas.left_out  # the time for the keys that were left out is over
+        await replicas.read_through_every_node([key for key in replicas.keys if key not in done])
+        await self._repeat_refused_and_lagging_reads(replicas)
         if not of_adapter.failures and self._has_passed and not subject.spares_old_keys:
             await self._update_old_keys(replicas)
         if self._findings.lag is None:
@@ -73,8 +77,7 @@ class _Audit:
 
     @property
     def _has_passed(self) -> bool:
-        findings = self._findings
-        return not findings.failures and findings.lag is None
+        return self._findings.has_passed
 
     async def _meet(self, obligations: Sequence[OpenObligation]) -> None:
         self._outcomes += await meet(self._subject, self._attempt, obligations)
@@ -83,7 +86,7 @@ class _Audit:
         probes = self._probes
         workload = self._workload
         obligations = kinds.list_required_kinds(probes)
-        if workload.read_kind is not None and not workload.reads_may_lag:  # one read shows all there is
+        if self._may_update_old_key_early():
             obligations += samples.list_first_old_key(probes, probes.stored_keys)
         obligations += samples.list_new_keys(probes)
         obligations += kinds.list_sizes(probes, workload.list_largest_updates(self._events_before))
@@ -91,9 +94,27 @@ class _Audit:
         with self._subject.recorder.probing():
             await self._meet(obligations)
 
-    async def _read_through_every_node(self, replicas: ReplicaReads) -> None:
+    def _may_update_old_key_early(self) -> bool:
+        if self._subject.precedes_closing_fault:
+            return False  # the key's other copies are about to be read
+        if self._probes.list_shared_key():
+            return False  # a small quota has no second key to spare
+        return self._workload.read_kind is not None and not self._workload.reads_may_lag  # one read shows all there is
+
+    async def _read_ahead(self, replicas: ReplicaReads) -> set[Key]:
+        """Before a closing fault, read through every node first. Return the keys that then need no final operations.
+
+        The last audit runs the final operations on all keys. Here they would cost time, and some of them are updates.
+        """
+        if not self._subject.precedes_closing_fault:
+            return set()
+        probed = set(self._workload.keys(self._subject.recorder.peek(self._probes.first_index)))
+        untouched = [key for key in replicas.keys if key not in probed]
+        await replicas.read_through_every_node(untouched)
+        return {key for key in untouched if replicas.find_answers(key)}
+
+    async def _repeat_refused_and_lagging_reads(self, replicas: ReplicaReads) -> None:
         clock = self._attempt.clock
-        await replicas.read_through_every_node(replicas.keys)
         if self._has_passed:
             await self._meet(reads.list_refused_reads(self._subject, replicas, self._nodes, replicas.keys))
         untouched = [key for key in replicas.keys if key not in self._probes.updated_keys or key is None]
@@ -110,10 +131,11 @@ class _Audit:
             self._outcomes.append(Obligation(topic=OLD_KEY, outcome=NOT_TRIED, problem=problem))
             return
         stored = self._workload.list_stored_keys(subject.keys.list_events())
-        old = set(self._workload.keys(self._events_before))
+        old = self._find_old_keys()
         obligations = samples.list_old_keys(
             self._probes, [key for key in stored if key in old], [key for key in stored if key not in old]
         )
+        obligations += samples.list_empty_keys(self._probes, stored)
         if not obligations:
             return
 
@@ -137,11 +159,27 @@ class _Audit:
                 subject, attempt, replicas, subject.recorder.peek(first_index)
             )
 
+    def _find_old_keys(self) -> set[Key]:
+        subject = self._subject
+        events = self._events_before
+        if subject.keys.has_all_keys and subject.test.behaviour.audits_followers:
+            # The new keys of the audits between the closing faults would thin out the sample.
+            events = events[: subject.keys.rounds_end_index]
+        return set(self._workload.keys(events))
+
     async def _may_overwrite(self, replicas: ReplicaReads) -> bool:
-        if convergence.may_overwrite(self._subject, replicas):
+        subject = self._subject
+        clock = self._attempt.clock
+        if convergence.may_overwrite(subject, replicas):
             return True
         await self._wait_for_own_updates(replicas)  # the first probes may be all that is still on its way
-        return self._has_passed and convergence.may_overwrite(self._subject, replicas)
+        if not self._has_passed:
+            return False
+        if subject.test.behaviour.waits_before_sample and not convergence.may_overwrite(subject, replicas):
+            # That wait does not notice a delete that no node shows yet.
+            await self._attempt.pause(clock.convergence_s)
+            await replicas.read_again(replicas.keys, clock.start_replica_timer().deadline_s)
+        return convergence.may_overwrite(subject, replicas)
 
     def _list_unblamed_nodes(self) -> list[str]:
         blamed = {

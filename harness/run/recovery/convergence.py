@@ -33,7 +33,7 @@ async def read_converged(subject: Subject, attempt: Attempt, replicas: ReplicaRe
     if not subject.is_eventual:
         return Findings()
     if subject.shortens_convergence:
-        if not so_far.failures and so_far.lag is None:
+        if so_far.has_passed:
             await _wait_for_agreement(subject, attempt, replicas)
         return await read_if_needed(subject, attempt, replicas, so_far)
 
@@ -56,7 +56,7 @@ async def read_if_needed(subject: Subject, attempt: Attempt, replicas: ReplicaRe
         return Findings()
     operations = FinalOperations.of_attempt(subject, attempt)
     is_last = subject.keys.has_all_keys and not subject.spares_old_keys
-    may_defer = not so_far.failures and so_far.lag is None and not is_last
+    may_defer = so_far.has_passed and not is_last
     if may_defer and would_pass(subject, replicas, set(operations.list_keys())):
         return Findings()
     if not so_far.failures and await attempt.is_interrupted():

@@ -169,7 +169,11 @@ class FinalOperations:
         if self._test.behaviour.has_obligations:
             # Each node has been probed by now, and a follower that hangs would use up the time.
             present.intersection_update(self.list_answering_nodes())
-        generator = workload.catch_up_generator(self._build_pace(), limit_s)
+        pace = self._build_pace()
+        if self._test.behaviour.allows_slow_streams:
+            two_polls_s = 2 * self._test.operation_timeout_s  # to open a stream, and to end it
+            pace = replace(pace, catch_up_s_per_key=max(pace.catch_up_s_per_key, two_polls_s))
+        generator = workload.catch_up_generator(pace, limit_s)
         await self._driver.drive(Until(has_exit, _restrict(generator, self._test.list_threads(present))))
 
     async def read_converged(self, convergence_s: float, limit_s: float | None) -> set[Key]:

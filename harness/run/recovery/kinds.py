@@ -118,10 +118,15 @@ class _OfKind(OpenObligation):
         self._server = next((node for node in self._probes.list_succeeded(self._kind) if node in self.nodes), None)
         return self._server is not None
 
+    def may_hang(self, node: Node) -> bool:
+        return self._probes.is_hanging(self._kind, node)
+
     def _choose_keys(self, this: Try) -> list[Key]:
         """Return a new key and, if that may not be enough, an old key: a quota or a range of keys may be the reason."""
         is_read = self._kind in self._subject.audited.reads and not self._probes.has_streams
         new_keys = [] if is_read and self._old_keys and not this.number else self._probes.create_keys(1)
+        if not new_keys and not is_read:
+            new_keys = self._probes.list_shared_key()
         is_patient = self.is_patient and not this.is_last and this.number < _NEW_KEY_TRIES
         if not self._old_keys or (new_keys and is_patient and not is_read):
             return new_keys

@@ -24,7 +24,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.evidence import gather_for_key, name_key
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.workloads.auditable import Auditable, Missing, NoSuccess
+from splitbrain.harness.workloads.auditable import Auditable, FindMissing, Missing, NoSuccess
 
 _MAX_THREADS = 4
 _KEYS_AT_ENDS = 8
@@ -87,15 +87,14 @@ class Reading(Struct, frozen=True):
 
 
 class LeaderReads:
-    """The reads of the keys in the subject's scope, through one leader after another. No key may change meanwhile."""
+    """The reads of the keys in the subject's scope, through one leader after another."""
 
     def __init__(self, subject: Subject, limits: ReadLimits) -> None:
-        events = subject.keys.list_events()
         self._subject = subject
         self._limits = limits
         self._clients = subject.clients
-        self._keys = order_keys(subject.audited, events)
-        self._find_missing = subject.audited.expect_updates(events)
+        self._keys = order_keys(subject.audited, subject.keys.list_events())
+        self._find_missing: FindMissing | None = None
         self._states: dict[Key, object] = {}
         """The last answer of the current leader for each key."""
         self._errors: dict[Key, str] = {}
@@ -105,6 +104,8 @@ class LeaderReads:
         """Read the keys through the clients of a node that has just been seen to lead."""
         self._states = {}
         self._errors = {}
+        # An audit may have updated keys since the previous leader, for example because `max_keys` is used up.
+        self._find_missing = self._subject.audited.expect_updates(self._subject.keys.list_events())
         with self._subject.recorder.probing():
             if not await self._wait_for_answer(leader):
                 return Reading(report_unread(leader, "it answered no read"), is_silent=True)
@@ -235,11 +236,12 @@ def _report_refusal(reading: Reading) -> Obligation:
     (leader,) = reading.obligation.nodes
     key, error = next(iter(reading.refused.items()))
     example = "" if key is None else f", such as {format_key(key)}"
+    role = f"as the leader {reading.obligation.kind}".strip()
     return replace(
         reading.obligation,
         outcome=FAILED,
         if_failed="warning",
-        problem=f"as the leader, {leader} refused {len(reading.refused)} of the keys{example}",
+        problem=f"{role}, {leader} refused {len(reading.refused)} of the keys{example}",
         advice=f"see {leader}/node.log",
         evidence=Evidence(key=key, node=leader, error=error),
     )

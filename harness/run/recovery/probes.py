@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property, partial
-from itertools import count, islice, repeat
+from itertools import chain, count, filterfalse, islice, repeat
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.checks.coverage import is_timeout_error
@@ -94,7 +94,9 @@ class Probes:
         """Whether a new key has accepted an update."""
         self._workload = workload
         self._clients = subject.clients
-        self._unused_keys = subject.keys.generate_unused()
+        # An earlier survey may have taken more keys from the quota than it has come to use.
+        unnamed = subject.keys.list_unnamed() if subject.test.behaviour.substitutes_new_keys else []
+        self._unused_keys = chain(subject.keys.generate_unused(), unnamed)
         self._values = filter(workload.is_small, count(_FIRST_VALUE + self.first_index * _VALUES_PER_EVENT))
         self._pause_s = 0.0
         self._new_keys: set[Key] = set()
@@ -130,6 +132,24 @@ class Probes:
         self._known.update(keys)
         self._states.update(dict.fromkeys(keys))
         return keys
+
+    def list_shared_key(self) -> list[Key]:
+        """Return the one old key that all probes overwrite, if `max_keys` is used up and old keys must be spared."""
+        keys = self._list_substitutes() if self.subject.spares_old_keys else []
+        return [keys[len(keys) // 3]] if keys else []  # faults harm the newest keys, and compaction the oldest
+
+    def take_empty_keys(self, stored: Sequence[Key]) -> list[Key]:
+        """Return the keys that may still be created if `max_keys` is used up. Keys that probes deleted are first."""
+        empty = list(filterfalse(set(stored).__contains__, self._list_substitutes()))
+        self._new_keys.update(empty)
+        return sorted(empty, key=lambda key: key not in self.updated_keys)
+
+    def _list_substitutes(self) -> list[Key]:
+        """Return the keys that have to stand in for new keys. There are none while `max_keys` leaves room."""
+        quota = self.subject.keys.quota
+        if quota is None or quota.unused_count or not self.subject.test.behaviour.substitutes_new_keys:
+            return []
+        return self._workload.keys(self.subject.keys.list_events())
 
     @cached_property
     def stored_keys(self) -> list[Key]:
@@ -193,6 +213,8 @@ class Probes:
         thread = self._clients.find_thread(node)
         await self._clients.wait_until_free(thread)
         timeout = self._timeouts.get((node, is_update))
+        if timeout is not None and node in this.skipped:
+            raise NoSuccess(timeout)
         if timeout is not None and not this.is_last and self._is_recent(timeout):
             raise NoSuccess(timeout)
 

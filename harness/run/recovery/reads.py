@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.audit import summarize_audit
 from splitbrain.harness.checks.obligations import EVERY_KEY, FAILED, MET, MORE_TIME_ADVICE, NOT_TRIED, READS, Obligation
+from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_key, list_refusals, name_key
@@ -22,16 +23,22 @@ from splitbrain.harness.run.recovery.updates import build_warm_up, warm_up_threa
 
 
 class EveryKey(OpenObligation):
-    """The obligation that the workload's final `operations` succeed on each of their keys, at some node."""
+    """The obligation that the workload's final `operations` succeed on each of their keys, at some node.
 
-    def __init__(self, subject: Subject, attempt: Attempt, operations: FinalOperations) -> None:
+    The `served` keys have just been read, and are not asked for again.
+    """
+
+    def __init__(
+        self, subject: Subject, attempt: Attempt, operations: FinalOperations, served: Collection[Key] = ()
+    ) -> None:
         super().__init__(attempt.present_nodes)
         self._subject = subject
         self._clock = attempt.clock
         self._operations = operations
         self._first_index = len(subject.recorder)
         self._warm_up = build_warm_up(subject)
-        self._keys = operations.list_keys()
+        self._served_count = len(served)
+        self._keys = [key for key in operations.list_keys() if key not in served]
         self._unserved = self._keys
         self._refused: list[Key] = []
         """The one key that the last tries have asked for in vain."""
@@ -44,17 +51,35 @@ class EveryKey(OpenObligation):
 
         self._refused = self._list_starved(self._refused) or self._choose_refused_key()
         for node in self._order_nodes():
-            if self._list_starved(self._refused):
+            if node not in this.skipped and self._list_starved(self._refused):
                 await self._request_at(node)
         if self._list_starved(self._refused):
             return False
         progress = self.progress
         await self._request_all(None)
+        if not self._unserved:
+            return True
+        if self.progress != progress or self._list_starved(self._unserved):
+            return False
         # The check of the history judges a key that was answered, but for example not drained.
-        return not self._unserved or (self.progress == progress and not self._list_starved(self._unserved))
+        if self._subject.test.behaviour.prefers_answering_nodes:
+            await self._request_at_last_servers()
+        return True
+
+    def may_hang(self, node: Node) -> bool:
+        return node not in self._operations.list_answering_nodes()
+
+    async def _request_at_last_servers(self) -> None:
+        """End each unserved key with an answer. A check may not trust an empty queue if other nodes refuse later."""
+        subject = self._subject
+        answers = filter(is_answer, subject.recorder.peek(self._first_index))
+        servers = {answer.key: subject.test.find_node(answer.process) for answer in answers}
+        for node in self.nodes:
+            if keys := [key for key in self._unserved if servers.get(key) == node]:
+                await self._request(keys, [subject.clients.find_thread(node)])
 
     async def _request_at(self, node: Node) -> None:
-        """Ask one node for the refused key. A call that was never sent says nothing about the node."""
+        """Ask one node for the refused key. Only this request can fail the obligation, so it must really be sent."""
         subject = self._subject
         threads = [subject.clients.find_thread(node)]
         first_index = len(subject.recorder)
@@ -76,9 +101,18 @@ class EveryKey(OpenObligation):
 
     async def _request(self, keys: Sequence[Key], threads: Collection[int], end_ns: int | None = None) -> None:
         await warm_up_threads(self._subject, self._warm_up, threads)
+        if self._may_excuse_loss(threads):
+            keys = self._list_starved(keys)
         await self._operations.request(keys, threads, end_ns)
         self._unserved = self._subject.workload.unserved(self._keys, self._subject.recorder.events(self._first_index))
         self.progress = len(self._keys) - len(self._unserved)
+
+    def _may_excuse_loss(self, threads: Collection[int]) -> bool:
+        """Return whether these threads would drain a queue at silent nodes. Each timeout explains a lost element."""
+        test = self._subject.test
+        if self._warm_up is None or not test.behaviour.prefers_answering_nodes:
+            return False
+        return all(self.may_hang(test.find_node(thread)) for thread in threads)
 
     def _order_nodes(self) -> list[Node]:
         answering = self._operations.list_answering_nodes()
@@ -94,7 +128,7 @@ class EveryKey(OpenObligation):
 
     async def conclude(self, has_failed: bool) -> Obligation | None:
         if not has_failed:
-            return Obligation(topic=EVERY_KEY, outcome=MET, keys=len(self._keys))
+            return Obligation(topic=EVERY_KEY, outcome=MET, keys=self._served_count + len(self._keys))
         [key] = self._refused
         evidence = gather_for_key(self._subject, key, list_refusals(self._subject, key, self._first_index))
         await self._request_all(None)  # the other keys may not have been asked for yet
@@ -103,7 +137,8 @@ class EveryKey(OpenObligation):
         return replace(self.leave_untried(), outcome=FAILED, unserved=unserved, evidence=evidence)
 
     def leave_untried(self, problem: str = "") -> Obligation:
-        return Obligation(topic=EVERY_KEY, outcome=NOT_TRIED, nodes=(*self.nodes,), keys=self.progress, problem=problem)
+        count = self._served_count + self.progress
+        return Obligation(topic=EVERY_KEY, outcome=NOT_TRIED, nodes=(*self.nodes,), keys=count, problem=problem)
 
 
 def list_refused_reads(

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import count
 from typing import NamedTuple
 
@@ -32,6 +32,8 @@ class Try(NamedTuple):
     """Whether the deadline has passed, and nothing else runs."""
     must_stop: Callable[[], bool] = bool
     """Tells a try that has had a refusal whether to leave the other nodes and keys to the last tries."""
+    skipped: Collection[Node] = ()
+    """The hanging nodes for which this try must not wait. A later try asks them before the obligation can fail."""
 
 
 class OpenObligation(ABC):
@@ -57,6 +59,10 @@ class OpenObligation(ABC):
     def leave_untried(self, problem: str = "") -> Obligation:
         """Return the outcome for an obligation that does not get its last tries."""
 
+    def may_hang(self, node: Node) -> bool:
+        """Return whether a request to the node may well take the whole operation timeout."""
+        return False
+
     def is_explained_by(self, failure: Obligation) -> bool:
         """Return whether that failure makes the last tries of this obligation a waste of time."""
         return failure.if_failed == "invalid"
@@ -77,6 +83,7 @@ class _Retries:
         self._clock = attempt.clock
         self._clients = subject.clients
         self._operation_timeout_s = subject.test.operation_timeout_s
+        self._behaviour = subject.test.behaviour
         self._obligations = obligations
         self._stop_s = stop_s
         self._done: set[OpenObligation] = set()
@@ -140,26 +147,40 @@ class _Retries:
                 for node in obligation.nodes:
                     clients.prepare_try(node, number + 1)  # the first try has a new client
             progress = obligation.progress
-            if await self._try(obligation, is_last=True):
+            skipped = self._list_skipped(obligation, began_s)
+            if await self._try(obligation, is_last=True, skipped=skipped):
                 break
             if obligation.progress > progress:
                 began_s = self._failing_since_s[obligation] = clients.now_s()
-            elif clients.now_s() >= self._find_end_s(obligation, began_s):
+            elif not skipped and clients.now_s() >= self._find_end_s(obligation, began_s):
                 break
             await self._attempt.pause(_LAST_PAUSE_S)
         return True
+
+    def _list_skipped(self, obligation: OpenObligation, began_s: float) -> list[Node]:
+        """Keep the last second for the nodes that answer. One timeout at a follower would leave them a single try."""
+        if not self._behaviour.prefers_answering_nodes or self._clients.now_s() >= began_s + LAST_TRIES_S:
+            return []
+        hanging = list(filter(obligation.may_hang, obligation.nodes))
+        return hanging if len(hanging) < len(obligation.nodes) else []
 
     def _find_end_s(self, obligation: OpenObligation, began_s: float) -> float:
         deadline_s = self._clock.find_deadline_s(self._failing_since_s[obligation]) if obligation.is_patient else 0
         return max(began_s, deadline_s) + LAST_TRIES_S
 
-    async def _try(self, obligation: OpenObligation, is_last: bool = False) -> bool:
+    async def _try(self, obligation: OpenObligation, is_last: bool = False, skipped: Collection[Node] = ()) -> bool:
         began_s = self._clients.now_s()
         number = self._tries[obligation]
         self._tries[obligation] += 1
         is_before_deadline = not self._clock.is_overdue
         patience_s = self._choose_patience_s(number, is_last)
-        this = Try(number, patience_s, is_last, must_stop=lambda: is_before_deadline and self._clock.is_overdue)
+        this = Try(
+            number,
+            patience_s,
+            is_last,
+            must_stop=lambda: is_before_deadline and self._clock.is_overdue,
+            skipped=skipped,
+        )
         if await obligation.try_once(this):
             self._done.add(obligation)
         else:

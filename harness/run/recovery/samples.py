@@ -27,8 +27,6 @@ _MIN_KEYS_TO_SPARE_ONE = 6
 _MAX_DELETED_KEYS = 8
 """How many keys are deleted to make room for a new key. Each shard may have its own quota."""
 
-_QUOTA_ADVICE = "if the system has a quota of keys, set `max_keys` in the adapter"
-
 
 def _list_served_kinds(probes: Probes) -> list[str]:
     """Return the kinds of update that have worked. There are none for a workload without keys."""
@@ -39,8 +37,19 @@ def _list_served_kinds(probes: Probes) -> list[str]:
 
 def list_new_keys(probes: Probes) -> list[OpenObligation]:
     kinds = _list_served_kinds(probes)[:1]
-    keys = probes.create_keys(_KEYS_WITH_STREAMS if probes.has_streams else _NEW_KEYS) if kinds else []
+    keys = probes.create_keys(_count_new_keys(probes)) if kinds else []
     return [_OnKey(probes, NEW_KEY, key, kinds) for key in keys]
+
+
+def list_empty_keys(probes: Probes, stored: Sequence[Key]) -> list[OpenObligation]:
+    """Return the obligations to create keys within a quota that is used up. The `stored` keys exist already."""
+    kinds = _list_served_kinds(probes)[:1]
+    keys = probes.take_empty_keys(stored)[: _count_new_keys(probes)] if kinds else []
+    return [_OnKey(probes, NEW_KEY, key, kinds) for key in keys]
+
+
+def _count_new_keys(probes: Probes) -> int:
+    return _KEYS_WITH_STREAMS if probes.has_streams else _NEW_KEYS
 
 
 def list_first_old_key(probes: Probes, stored: Sequence[Key]) -> list[OpenObligation]:
@@ -64,9 +73,22 @@ def list_old_keys(probes: Probes, stored: Sequence[Key], new: Sequence[Key]) -> 
     random = Random(f"{probes.subject.test.seed}/sample/{probes.first_index}")
     parts = (stored[number * len(stored) // size : (number + 1) * len(stored) // size] for number in range(size))
     sample = [*map(random.choice, parts), *new][:wanted]
+    if probes.subject.test.behaviour.samples_every_node:
+        sample = _cover_nodes(probes, sample, stored, kinds)
     # Only a key's first update meets the data from before the faults, so each kind has its turn to be the first.
     orders = [[*kinds[first:], *kinds[:first]] for first in range(len(kinds))]
     return [_OnKey(probes, OLD_KEY, key, orders[number % len(orders)]) for number, key in enumerate(sample)]
+
+
+def _cover_nodes(probes: Probes, sample: Sequence[Key], stored: Sequence[Key], kinds: Sequence[str]) -> list[Key]:
+    """Return the sample, with a `stored` key of each node that has updated none of it. Its shard may be small."""
+    proofs = probes.subject.successes.proofs
+    covering = list(sample)
+    for node in probes.nodes:
+        updated = {key for kind in kinds for key in proofs.list_served_keys(kind, node)}
+        if updated.isdisjoint(covering):
+            covering += [key for key in stored if key in updated][:1]
+    return covering
 
 
 class _OnKey(OpenObligation):
@@ -86,6 +108,12 @@ class _OnKey(OpenObligation):
     @property
     def _kind(self) -> str:
         return self._kinds[self.progress]
+
+    @property
+    def _quota_advice(self) -> str:
+        if max_keys := self._subject.cluster.system.max_keys:
+            return f"if the system has room for fewer than {max_keys} keys, lower `max_keys` in the adapter"
+        return "if the system has a quota of keys, set `max_keys` in the adapter"
 
     async def try_once(self, this: Try) -> bool:
         while self.progress < len(self._kinds):
@@ -113,6 +141,9 @@ class _OnKey(OpenObligation):
         serving = reversed(self._probes.list_succeeded(self._kind))
         return [*(node for node in serving if node in self.nodes), *self._probes.rank_nodes(self._kind)]
 
+    def may_hang(self, node: Node) -> bool:
+        return self._probes.is_hanging(self._kind, node)
+
     def is_explained_by(self, failure: Obligation) -> bool:
         return super().is_explained_by(failure) or failure.topic == self._topic == NEW_KEY
 
@@ -128,7 +159,7 @@ class _OnKey(OpenObligation):
             return await self._explain_new_key(failure)
         is_deleted = self._subject.audited.key_delete_kind in self._kinds[: self.progress]
         problem = f"no node accepts {self._kind} on {name}{' after its delete' if is_deleted else ' any more'}"
-        return replace(failure, problem=problem, advice=_QUOTA_ADVICE if is_deleted else "")
+        return replace(failure, problem=problem, advice=self._quota_advice if is_deleted else "")
 
     def leave_untried(self, problem: str = "") -> Obligation:
         return Obligation(topic=self._topic, outcome=NOT_TRIED, kind=self._kind, nodes=(*self.nodes,), problem=problem)
@@ -145,9 +176,9 @@ class _OnKey(OpenObligation):
     async def _explain_new_key(self, failure: Obligation) -> Obligation:
         problem = f"no node accepts {self._kind} on the new {name_key(self._subject, self._key)}"
         if not await self._has_quota():
-            return replace(failure, problem=problem, advice=_QUOTA_ADVICE)
+            return replace(failure, problem=problem, advice=self._quota_advice)
         problem += ", but a deleted key can be written again, so a quota seems to be used up"
-        return replace(failure, problem=problem, advice="set `max_keys` in the adapter", if_failed="warning")
+        return replace(failure, problem=problem, advice=self._quota_advice, if_failed="warning")
 
     async def _has_quota(self) -> bool:
         """Return whether a delete makes room for the key. If no new key is accepted, room for itself is enough."""

@@ -36,7 +36,7 @@ class Subject(Struct, frozen=True, kw_only=True):
     spares_old_keys: bool = False
     """Whether the keys will be read again after a restart or under other leaders. An update would hide their damage."""
     read_as_leader: Mapping[Node, frozenset[Key]] = {}
-    """The keys that have just been read through each node while it led. An audit need not repeat these reads."""
+    """The keys that have just been read through each node while it led. Only an earlier revision skips them."""
 
     @property
     def audited(self) -> Auditable:
@@ -52,6 +52,11 @@ class Subject(Struct, frozen=True, kw_only=True):
         if table.length < len(self.recorder):
             table.extend(self.recorder.peek(table.length))
         return table
+
+    @property
+    def precedes_closing_fault(self) -> bool:
+        """Whether this is one of the repeated audits of all keys in the look at every copy, and not the last audit."""
+        return self.test.behaviour.audits_followers and self.keys.has_all_keys and self.spares_old_keys
 
     @property
     def is_eventual(self) -> bool:

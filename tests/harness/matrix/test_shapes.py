@@ -17,6 +17,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.run.final_phase import FinalPhase
 from support import shaped_cases as cases
 from support.shaped_cases import CELLS, PLAIN, STORING_WORKLOADS, Case, play
 from support.shaped_rules import DEFECTS, SHAPES
@@ -122,6 +123,36 @@ def test_an_added_defect_does_not_improve_the_verdict_of_a_sample(tmp_path):
 @given(addition=draw_additions())
 def test_added_defects_improve_no_verdict(tmp_path_factory, addition):
     check_added_flaw(*addition, tmp_path_factory.mktemp("case"))
+
+
+# -- the audits between closing faults
+
+
+@pytest.fixture
+def repeated_audits(monkeypatch):
+    """End runs with the audits of a look at every copy. The store could not survive the closing faults themselves."""
+
+    async def examine_all_keys(phase):
+        phase._include_all_keys()
+        if await phase.confirm_service() and await phase.confirm_service():
+            await phase.examine()
+
+    monkeypatch.setattr(FinalPhase, "examine_all_keys", examine_all_keys)
+
+
+@needs_simulator
+@pytest.mark.slow
+@pytest.mark.usefixtures("repeated_audits")
+@pytest.mark.parametrize(
+    "name",
+    [
+        # The new keys of these audits must neither thin out the sample, nor use up the time of slow streams.
+        "queue/followers-hang+hash/old-ignored fault=restart moment_s=0.5 work_s=3 rate=120 seed=61",
+        "watch/followers-hang+witness/sluggish moment_s=2.0 work_s=1 seed=87",
+    ],
+)
+def test_the_laws_hold_after_repeated_audits(tmp_path, name):
+    check_case(Case.parse(name), tmp_path)
 
 
 # -- what the cells cover

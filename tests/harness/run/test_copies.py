@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.checks.findings import MISSING_DATA_RULE
-from splitbrain.harness.checks.obligations import FAILED, LEADER, MET, NOT_TRIED, RESTART
+from splitbrain.harness.checks.obligations import EVERY_KEY, FAILED, LEADER, MET, NOT_TRIED, RESTART
 from splitbrain.harness.checks.points import find_last_hit
+from splitbrain.harness.definition.revisions import LATEST
 from splitbrain.harness.environments.points import Point
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
@@ -37,8 +38,9 @@ pytestmark = [
 
 ADAPTERS = Path(__file__).parents[2] / "support" / "forwarding_store.py"
 STORE = f"{ADAPTERS}:ForwardingStore"
+SETTINGS = ("defect", "victim", "witness", "reads", "shows", "onset")
 NODES = ("n1", "n2", "n3")
-DEFAULTS = {"seed": 1, "nodes": 3, "rate": 50, "time_limit": 0.1, "recovery_timeout": 20, "revision": 6}
+DEFAULTS = {"seed": 1, "nodes": 3, "rate": 50, "time_limit": 0.1, "recovery_timeout": 20, "revision": LATEST}
 
 
 @pytest.fixture
@@ -47,7 +49,7 @@ def run_store(tmp_path):
 
     def run(adapter="ForwardingStore", **keywords):
         options = {**DEFAULTS, "nemesis": "explore:power", **keywords}
-        settings = [f"{name}={options.pop(name)}" for name in ("defect", "victim", "witness") if name in options]
+        settings = [f"{name}={options.pop(name)}" for name in SETTINGS if name in options]
         return run_case(
             define_case(system=f"{ADAPTERS}:{adapter}", tuning=",".join(settings) or None, **options), tmp_path
         )
@@ -140,6 +142,15 @@ def test_a_cluster_that_does_not_recover_from_a_closing_fault_fails(run_store, d
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("adapter", ["ForwardingStore", "WithoutFailover"])
+@pytest.mark.parametrize(("timeout_s", "verdict"), [(6, "invalid"), (12, "valid")])
+def test_the_closing_restart_has_one_deadline_for_health_and_updates(run_store, adapter, timeout_s, verdict):
+    options = {"nemesis": "none", "time_limit": 3, "closing_faults": "transfer,restart"}
+    run = run_store(adapter, defect="slow-start", victim="all", recovery_timeout=timeout_s, **options)
+    assert run.results.checks["recovery"].verdict == verdict, run.reason
+
+
+@pytest.mark.slow
 def test_a_later_read_elsewhere_does_not_excuse_a_leader_that_lacks_data(run_store, obligations):
     run = run_store(workload="set", defect="memory", victim="n2", recovery_timeout=5)
     assert MISSING_DATA_RULE in [failure.violation.rule for failure in run.results.checks["recovery"].failures]
@@ -163,6 +174,84 @@ def test_a_key_that_only_one_leader_refuses_causes_a_warning(run_store, obligati
     assert failed.evidence.node == "n2"
     assert "refuses-key" in failed.evidence.error
     assert failed.problem in run.results.warnings["audit"]
+
+
+# -- damage that only a follower's own reads show
+
+
+@pytest.fixture
+def run_two_rounds(run_store):
+    """Return a function that runs the store with local reads. The second round harms a key of the first round."""
+
+    def run(victim="n2", **keywords):
+        steps = ["wait 3s", f"start restart on {victim}"]
+        options = {"nemesis": None, "scenario": steps, "time_limit": 6, "closing_faults": "transfer,restart"}
+        run = run_store(reads="local", victim=victim, onset=2, recovery_timeout=5, **options, **keywords)
+        assert len(run.results.rounds) == 2
+        return run
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("defect", "shows", "victim"),
+    sweep(
+        [
+            ("memory", "until-promoted", "n2"),
+            ("memory", "as-follower", "n2"),
+            ("memory", "once-deposed", "n2"),
+            ("memory", "as-follower", "n1"),  # the first leader
+            ("disk", "until-promoted", "n2"),
+            ("disk", "as-follower", "n2"),  # the last leader
+            ("disk", "once-deposed", "n3"),
+            ("refuses-key", "until-promoted", "n2"),
+        ],
+        few=1,
+    ),
+)
+@pytest.mark.parametrize("workload", sweep(["register", "set"], few=1))
+def test_damage_to_an_old_key_is_found_at_a_follower(run_two_rounds, workload, defect, shows, victim):
+    run = run_two_rounds(workload=workload, defect=defect, shows=shows, victim=victim)
+    assert run.verdict == "invalid", run.reason
+    assert_struck(run, defect, victim)
+
+
+@pytest.mark.slow
+def test_no_old_key_is_updated_between_the_closing_faults(run_two_rounds):
+    run = run_two_rounds()
+    first_s, *_, last_s = (row.begin for row in run.results.faults if row.is_closing)
+    writes = [event for event in run.events if event.f == "write"]
+    old_keys = {write.key for write in writes if write.time / 1e9 < first_s}
+    probed_keys = {write.key for write in writes if first_s <= write.time / 1e9 < last_s}
+    assert probed_keys
+    assert probed_keys.isdisjoint(old_keys)
+
+
+@pytest.mark.slow
+def test_probes_overwrite_only_one_key_of_a_used_up_quota(run_two_rounds):
+    run = run_two_rounds(adapter="WithQuota")
+    run.assert_valid()
+    *_, last_fault = (row for row in run.results.faults if not row.is_closing)
+    first_s, last_s = last_fault.end, run.results.faults[-1].begin
+    writes = [event for event in run.events if event.f == "write" and first_s < event.time / 1e9 < last_s]
+    assert len({write.key for write in writes if write.type == "invoke" and write.value >= 10**9}) == 1
+
+
+@pytest.mark.slow
+def test_an_old_key_that_no_node_serves_fails_before_the_closing_faults(run_store):
+    options = {"nemesis": None, "scenario": ["wait 3s", "start restart on n1"], "time_limit": 6, "recovery_timeout": 5}
+    run = run_store(defect="refuses-key", victim="n1", onset=2, closing_faults="transfer,restart", **options)
+    assert_failed(run, "recovery")
+    (failed,) = (each for each in run.results.audit.obligations if each.outcome == FAILED)
+    assert (failed.topic, len(failed.unserved)) == (EVERY_KEY, 1)
+    assert not list_closing(run)
+
+
+@pytest.mark.parametrize("workload", sweep(["register", "set"], few=0))
+def test_a_correct_store_with_local_reads_passes(run_two_rounds, workload):
+    run = run_two_rounds(workload=workload)
+    run.assert_valid()
+    assert "audit" not in run.results.warnings
 
 
 # -- correct stores, and the faults that they allow
@@ -326,7 +415,7 @@ def test_the_keys_at_the_ends_and_around_faults_come_first():
 
 @pytest.mark.parametrize("seed", sweep(range(1, 13), few=1))
 def test_the_built_in_raft_passes(seed):
-    run = simulate(seed=seed, nemesis="explore", time_limit=5, revision=6)
+    run = simulate(seed=seed, nemesis="explore", time_limit=5, revision=LATEST)
     run.assert_valid()
     assert bool(list_closing(run)) == (run.results.profile != "load")
 

@@ -77,6 +77,26 @@ def test_the_new_connections_of_the_last_try_do_not_fail_a_slow_store_with_strea
     assert outcome.run.verdict == "valid", outcome
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        "scan/rate-limit+followers-hang/none concurrency=9 seed=71",
+        "cas-register/followers-hang+quota/none rate=120 concurrency=12 seed=30",
+    ],
+)
+def test_followers_that_hang_do_not_use_up_the_last_tries_of_the_leader(run_store, name):
+    outcome = run_store(f"{name} fault=pause moment_s=2.0 work_s=3 has_one_error=False")
+    assert outcome.run.verdict == "valid", outcome
+
+
+@pytest.mark.slow
+def test_writers_compete_at_the_leader_before_the_followers_have_timed_out(run_store):
+    options = "fault=partition moment_s=0.5 work_s=3 rate=120 seed=72 has_one_error=False"
+    outcome = run_store(f"cas-register/size-limit+followers-hang/none {options}")
+    assert outcome.run.verdict == "valid", outcome
+
+
 # -- quotas
 
 
@@ -102,12 +122,54 @@ def test_a_store_that_can_create_no_key_is_invalid_and_the_reason_names_the_attr
     assert "max_keys" in outcome.run.reason
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        # The quota is used up by keys whose updates have failed, that a survey did not use, or that a probe deleted.
+        "set/leader+declared-quota/no-new-keys fault=partition moment_s=0 work_s=3 rate=120 seed=55",
+        "log/followers-hang+declared-quota/no-new-keys fault=restart work_s=1 rate=120 concurrency=9 seed=12",
+        "eventual-register/range+declared-quota/one-kind-refused fault=partition moment_s=2 work_s=3 "
+        "concurrency=12 seed=15",
+    ],
+)
+def test_the_empty_keys_of_a_declared_quota_must_accept_updates(run_store, name):
+    outcome = run_store(name)
+    assert find_check(outcome).verdict == "invalid", outcome
+
+
 # -- keys that no longer work
+
+
+@pytest.mark.slow
+def test_the_sample_has_a_key_of_the_smallest_shard(run_store):
+    outcome = run_store("register/range/one-kind-refused work_s=3 rate=120")
+    assert find_failure(outcome, OLD_KEY).evidence.key == 0
 
 
 def test_a_shard_that_stays_read_only_is_invalid(run_store):
     outcome = run_store("register/any/third-read-only")
     assert find_check(outcome).verdict == "invalid", outcome
+
+
+@pytest.mark.slow
+def test_a_lagging_delete_of_a_probe_does_not_cancel_the_sample(run_store):
+    outcome = run_store("set/leader+lagging/old-read-only")
+    assert outcome.run.verdict == "invalid", outcome
+    find_failure(outcome, OLD_KEY)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        "range/newest-lost rate=120 concurrency=12 seed=14 has_one_error=False",
+        "followers-hang/oldest-lost rate=25 concurrency=9 seed=72",
+    ],
+)
+def test_nodes_that_do_not_serve_a_queue_do_not_hide_its_lost_element(run_store, name):
+    outcome = run_store(f"at-least-once-queue/{name} fault=partition moment_s=2.0 work_s=1")
+    assert outcome.run.verdict == "invalid", outcome
 
 
 def test_ignored_deletes_are_invalid(run_store):
