@@ -105,6 +105,7 @@ class FinalPhase:
 
     async def _examine(self, subject: Subject) -> None:
         observations = self._observations
+        self._session.keys.note_examination()
         recovery = await examine(subject, self._healing, observations.after_healing, self._wants_audit)
         observations.recoveries.append(recovery)
         self._exits_before_last_read = len(self._cluster.exits.seen)

@@ -97,7 +97,7 @@ class _Audit:
     def _may_update_old_key_early(self) -> bool:
         if self._subject.precedes_closing_fault:
             return False  # the key's other copies are about to be read
-        if self._probes.list_shared_key():
+        if self._probes.has_shared_key:
             return False  # a small quota has no second key to spare
         return self._workload.read_kind is not None and not self._workload.reads_may_lag  # one read shows all there is
 
@@ -139,8 +139,6 @@ class _Audit:
         if not obligations:
             return
 
-        # The sample may contain the old key that was tried first, which must not count twice.
-        self._outcomes = [each for each in self._outcomes if (each.topic, each.outcome) != (OLD_KEY, MET)]
         first_index = len(subject.recorder)
         operations = keys.FinalOperations(subject, attempt.exits, attempt.clock.began_ns, first_index)
         with subject.recorder.probing():

@@ -90,6 +90,8 @@ class Probes:
         self.began_ns = subject.now_ns()
         self.updated_keys: dict[Key, None] = {}
         """The keys that a probe may have changed, in order."""
+        self.counted_keys: set[Key] = set()
+        """The keys that have met the obligation of a sample. A key may be in several samples, and counts once."""
         self.has_created_key = False
         """Whether a new key has accepted an update."""
         self._workload = workload
@@ -133,9 +135,13 @@ class Probes:
         self._states.update(dict.fromkeys(keys))
         return keys
 
+    @property
+    def has_shared_key(self) -> bool:
+        """Whether all probes overwrite one old key, because `max_keys` is used up and old keys must be spared."""
+        return self._needs_substitutes and self.subject.spares_old_keys
+
     def list_shared_key(self) -> list[Key]:
-        """Return the one old key that all probes overwrite, if `max_keys` is used up and old keys must be spared."""
-        keys = self._list_substitutes() if self.subject.spares_old_keys else []
+        keys = self._list_substitutes() if self.has_shared_key else []
         return [keys[len(keys) // 3]] if keys else []  # faults harm the newest keys, and compaction the oldest
 
     def take_empty_keys(self, stored: Sequence[Key]) -> list[Key]:
@@ -146,15 +152,21 @@ class Probes:
 
     def _list_substitutes(self) -> list[Key]:
         """Return the keys that have to stand in for new keys. There are none while `max_keys` leaves room."""
+        return self._workload.keys(self.subject.keys.list_events()) if self._needs_substitutes else []
+
+    @property
+    def _needs_substitutes(self) -> bool:
         quota = self.subject.keys.quota
-        if quota is None or quota.unused_count or not self.subject.test.behaviour.substitutes_new_keys:
-            return []
-        return self._workload.keys(self.subject.keys.list_events())
+        return quota is not None and not quota.unused_count and self.subject.test.behaviour.substitutes_new_keys
 
     @cached_property
     def stored_keys(self) -> list[Key]:
         """The keys in the scope that held data when this was first asked."""
         return self._workload.list_stored_keys(self.subject.keys.list_events())
+
+    @cached_property
+    def old_keys(self) -> set[Key]:
+        return self.subject.keys.find_old_keys()
 
     def list_succeeded(self, kind: str) -> list[Node]:
         """Return the nodes at which the kind has succeeded during this series."""

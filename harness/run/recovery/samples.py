@@ -149,7 +149,7 @@ class _OnKey(OpenObligation):
 
     async def conclude(self, has_failed: bool) -> Obligation | None:
         if not has_failed:
-            return Obligation(topic=self._topic, outcome=MET, nodes=tuple(sorted(self._servers)), keys=1)
+            return self._report_success()
         name = name_key(self._subject, self._key)
         if not self._is_refused:
             return self.leave_untried(f"{self._kind} was not tried on {name}, since the key could not be prepared")
@@ -160,6 +160,14 @@ class _OnKey(OpenObligation):
         is_deleted = self._subject.audited.key_delete_kind in self._kinds[: self.progress]
         problem = f"no node accepts {self._kind} on {name}{' after its delete' if is_deleted else ' any more'}"
         return replace(failure, problem=problem, advice=self._quota_advice if is_deleted else "")
+
+    def _report_success(self) -> Obligation:
+        """A key that only tops up the sample of old keys counts as new, since it has not lived through the faults."""
+        probes = self._probes
+        topic = self._topic if self._key in probes.old_keys else NEW_KEY
+        count = 0 if self._key in probes.counted_keys else 1
+        probes.counted_keys.add(self._key)
+        return Obligation(topic=topic, outcome=MET, nodes=tuple(sorted(self._servers)), keys=count)
 
     def leave_untried(self, problem: str = "") -> Obligation:
         return Obligation(topic=self._topic, outcome=NOT_TRIED, kind=self._kind, nodes=(*self.nodes,), problem=problem)

@@ -267,6 +267,17 @@ def test_no_key_is_overwritten_unread(run_store, workload):
     assert overwritten == {True, False}, "the audit must overwrite both the workload's values and its own"
 
 
+@pytest.mark.parametrize("name", sweep(["register/any/none", "set/any/none", "queue/declared-quota/none"], few=1))
+def test_a_pass_counts_each_updated_key_once(run_store, name):
+    outcome = run_store(f"{name} moment_s=0 work_s=3 rate=25")  # too few old keys for a whole sample
+    updates = [each for each in outcome.run.history if each.status == "ok" and each.f != "read"]
+    old = {each.key for each in updates if each.call_time < outcome.workload_end_ns}
+    updated = {each.key for each in updates if each.call_time >= outcome.workload_end_ns}
+    counts = {each.topic: each.keys for each in outcome.run.results.audit.obligations}
+    assert 0 < counts[OLD_KEY] <= len(old & updated)
+    assert counts[OLD_KEY] + counts[NEW_KEY] <= len(updated)
+
+
 def assert_evidence(outcome, evidence, defect):
     assert f"because of {defect}" in evidence.error
     assert evidence.last_update
