@@ -58,7 +58,7 @@ class FailedAudit(Struct, frozen=True):
 class Lag(Struct, frozen=True):
     """A node of the healed cluster that still lacked an acknowledged update after the recovery timeout.
 
-    Unless the lag `is_certain`, another update may have replaced the missing update. If the lag `shows_in_history`,
+    Unless the lag `is_certain`, the `message` says why the replica may be correct. If the lag `shows_in_history`,
     the check of the history reports it.
     """
 
@@ -66,6 +66,11 @@ class Lag(Struct, frozen=True):
     is_certain: bool
     shows_in_history: bool
     evidence: Evidence | None = None
+
+
+def doubt_order(problem: str) -> str:
+    """Return the message for a missing update that another update may have replaced."""
+    return f"it seems that {problem}, but the system may have ordered the updates differently"
 
 
 class Findings(Struct, frozen=True, kw_only=True):
@@ -173,12 +178,18 @@ class Recovery(Struct, frozen=True, kw_only=True):
 
     findings: Findings = Findings()
     round_number: int = 1
+    follows_rounds: bool = False
+    """Whether all rounds were over, as in the look at every copy."""
     has_lasting_faults: bool = False
     """Whether the examination ran under the lasting faults, and so only asked for the keys."""
     audit: Audit | None = None
     """What the clients have looked at, if the cluster was healed."""
     read_preloaded: int = 0
     """How many of the acknowledged keys of the preload were read."""
+
+    @property
+    def place(self) -> str:
+        return "near the end of the run" if self.follows_rounds else f"in round {self.round_number}"
 
 
 def add_findings(recoveries: Sequence[Recovery]) -> Findings:
@@ -187,11 +198,11 @@ def add_findings(recoveries: Sequence[Recovery]) -> Findings:
 
 
 def merge_recovery_gaps(recoveries: Sequence[Recovery]) -> list[Gap]:
-    """Return the gaps of all examinations. A gap that the last examination does not have names its round."""
+    """Return the gaps of all examinations. A gap that the last examination does not have names its place."""
     if not recoveries:
         return []
     *earlier, last = recoveries
-    places = ((f"in round {each.round_number}", gap) for each in earlier for gap in each.findings.gaps)
+    places = ((each.place, gap) for each in earlier for gap in each.findings.gaps)
     return merge_gaps(last.findings.gaps, places)
 
 

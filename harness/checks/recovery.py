@@ -68,8 +68,7 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
     findings = add_findings(observations.after_healing)
     if findings.lag is not None and not findings.lag.is_certain:
-        doubt = "the system may have ordered the updates differently"
-        return Check(Verdict.UNKNOWN, f"inconclusive: it seems that {findings.lag.message}, but {doubt}")
+        return Check(Verdict.UNKNOWN, f"inconclusive: {findings.lag.message}")
 
     reason = f"the healed cluster served every {WORKLOADS.find(test.workload).unit}"
     for node in sorted(findings.damaged):

@@ -177,7 +177,7 @@ class FinalPhase:
 
         recoveries = self._observations.recoveries
         findings = copies.summarize() + Findings(end_ns=self._environment.now_ns())
-        recovery = Recovery(findings=findings, round_number=self._session.keys.round_number)
+        recovery = Recovery(findings=findings, round_number=self._session.keys.round_number, follows_rounds=True)
         if has_failed:
             recoveries.insert(-1, recovery)  # the results describe the last examination, which has failed
             return

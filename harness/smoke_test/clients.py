@@ -171,7 +171,7 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
     if result.verdict is Verdict.UNKNOWN:
         raise StepSkipped(f"no verdict: {result.reason}")
     if lag := recovery.findings.lag:
-        raise StepSkipped(f"no verdict: at the recovery timeout, {lag.message}")
+        raise StepSkipped(f"no verdict: {lag.message}")
     if nodes := ", ".join(recovery.findings.without_final_reads):
         raise StepSkipped(f"no verdict: final reads failed at {nodes}, so the replicas may differ")
     if not (overlaps := count_overlaps(concurrent, workload.reads)[1]):

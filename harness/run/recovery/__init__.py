@@ -112,6 +112,7 @@ def _summarize(subject: Subject, findings: Findings, first_index: int) -> Recove
     return Recovery(
         findings=findings,
         round_number=subject.keys.round_number,
+        follows_rounds=subject.keys.has_all_keys,
         audit=summary,
         read_preloaded=read_preloaded,
     )

@@ -7,7 +7,7 @@ from itertools import count
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.coverage import describe_last_error
-from splitbrain.harness.checks.findings import FailedAudit, Findings, Lag, report_unconfirmed
+from splitbrain.harness.checks.findings import FailedAudit, Findings, Lag, doubt_order, report_unconfirmed
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.clock import Timer
@@ -154,8 +154,10 @@ class _Retries:
         if self._lag is None or is_certain:
             alike = ", ".join(node for node in nodes if lagging[node] == missing)
             name = name_key(self._subject, key)
-            message = f"acknowledged data is missing: at {alike}, {name} still lacks {missing.description}"
-            self._lag = Lag(short(message, 300), is_certain, self._workload.checks_last_read)
+            message = short(f"acknowledged data is missing: at {alike}, {name} still lacks {missing.description}", 300)
+            self._lag = Lag(
+                message if is_certain else doubt_order(message), is_certain, self._workload.checks_last_read
+            )
 
     def _describe_unserved(self, key: Key, nodes: Sequence[Node]) -> FailedAudit:
         last_error = describe_last_error(

@@ -9,6 +9,7 @@ from splitbrain.harness.checks.findings import (
     Findings,
     Lag,
     Recovery,
+    merge_recovery_gaps,
     report_problem,
     report_unconfirmed,
     report_unserved,
@@ -68,6 +69,13 @@ def test_a_later_round_does_not_take_back_a_failure(findings, verdict):
 def test_a_later_round_does_not_take_back_a_warning(findings, topic):
     results = judge_rounds(findings, Findings())
     assert (results.verdict, list(results.warnings)) == ("valid", [topic])
+
+
+def test_a_warning_from_after_the_rounds_names_no_round():
+    closing = Recovery(findings=report_unconfirmed("why"), round_number=3, follows_rounds=True)
+    (gap,) = merge_recovery_gaps([closing, Recovery(round_number=3)])
+    assert "why" in gap.message
+    assert "3" not in gap.message
 
 
 def test_the_stored_audit_has_what_any_round_could_not_confirm():
