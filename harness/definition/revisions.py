@@ -62,6 +62,14 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether more updates go to the only node that accepts a key, even if the other nodes never answer."""
     allows_slow_streams: bool = False
     """Whether the time for streams to catch up grows with the operation timeout."""
+    reads_sample_first: bool = False
+    """Whether an audit holds a sample of the old keys to the deadline, before it reads all keys."""
+    limits_hanging_tries: bool = False
+    """Whether an audit avoids timeouts that would give a cluster more time, overload a node, or explain a loss."""
+    samples_older_keys: bool = False
+    """Whether keys that the last round's audit has created only top up the sample of old keys."""
+    sizes_old_keys: bool = False
+    """Whether an old key has to accept each size of value too, and not only a new key."""
 
 
 _FIRST = Behaviour()
@@ -95,13 +103,22 @@ _SEVENTH = replace(
     follows_sole_node=True,
     allows_slow_streams=True,
 )
+_EIGHTH = replace(
+    _SEVENTH,
+    reads_sample_first=True,
+    limits_hanging_tries=True,
+    samples_older_keys=True,
+    sizes_old_keys=True,
+)
 
-BEHAVIOURS: Mapping[int, Behaviour] = {1: _FIRST, 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH, 7: _SEVENTH}
+BEHAVIOURS: Mapping[int, Behaviour] = dict(
+    enumerate([_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH], start=1)
+)
 
 FIRST: Final = min(BEHAVIOURS)
 LATEST: Final = max(BEHAVIOURS)
 
-Revision = Literal[2, 3, 4, 5, 6, 7]
+Revision = Literal[2, 3, 4, 5, 6, 7, 8]
 """The revisions that a test can store. A test without a revision has the first."""
 
 

@@ -87,7 +87,9 @@ class FinalPhase:
 
     def _create_subject(self, spares_old_keys: bool = False) -> Subject:
         is_sparing = spares_old_keys and self._test.behaviour.has_obligations
-        return create_subject(self._session, self._actors.driver, self._actors.workers, is_sparing)
+        subject = create_subject(self._session, self._actors.driver, self._actors.workers, is_sparing)
+        has_closing_faults = bool(self._closing_faults) or self.has_closing_restart
+        return replace(subject, has_closing_faults_ahead=is_sparing and has_closing_faults)
 
     # -- the steps of every round
 

@@ -23,6 +23,8 @@ DEFECTS = [  # each begins when the node restarts with data
     "no-start",  # the next start fails
     "lags",  # for `LAG_S` after the node has become the leader, the oldest key is missing
     "refuses-key",  # reads of the oldest key fail
+    "late-keys",  # for `LATE_S`, reads of the oldest key and of every third old key after it fail
+    "late-data",  # for `LATE_S`, the same keys are missing
     "refuses-all",  # as the leader, the node serves nothing
     "slow-reads",
     "slow-start",  # there is no leader for `SLOW_START_S`, and updates fail for twice as long
@@ -34,14 +36,17 @@ SETTINGS = {
     "reads": ["forwarded", "local"],
     "shows": ["always", "as-follower", "until-promoted", "once-deposed"],
     "onset": ["1", "2"],
+    "pace": ["fast", "slow"],
 }
 """n1 leads at first. The `victim` has the defect, and the `witness` never leads.
 
 `shows` limits damage to the oldest key to a role. `onset` is the number of the restart with which the defect begins.
+With a slow `pace`, the reads of all nodes are slow from then on.
 """
 
 ELECTION_S = 2.0
 LAG_S = 1.0
+LATE_S = 8.0
 SLOW_READ_S = 0.2
 SLOW_START_S = 5.0
 _HEARTBEAT_S = 0.1
@@ -65,12 +70,14 @@ class Node:
         self._catch_up()
         self._has_led = self._leader == self._name  # since this start
         self._oldest_key = next(iter(self._values), None)
+        self._late_keys = list(self._values)[::3]
         self._restarts = self._count_restarts(Path(configuration["data"])) - int(configuration["onset"]) + 1
         is_victim = configuration["victim"] in (self._name, "all") and self._restarts > 0
         self._defect = configuration["defect"] if is_victim else "none"
         if self._defect == "no-start" and self._restarts > 1:
             report(self._defect)
             sys.exit(1)
+        self._is_slow = self._defect == "slow-reads" or (configuration["pace"] == "slow" and self._restarts > 0)
         self._delay_s = SLOW_START_S if self._defect == "slow-start" else 0
         self._started_s = time.monotonic()
 
@@ -117,8 +124,14 @@ class Node:
 
     def _hides(self, key):
         """Return whether a read of the key finds nothing. Raises `RefusedError`."""
-        if self._defect == "slow-reads":
+        if self._is_slow:
             time.sleep(SLOW_READ_S)
+        is_late = key in self._late_keys and time.monotonic() < self._started_s + LATE_S
+        if is_late and self._defect == "late-keys":
+            self._refuse()
+        if is_late and self._defect == "late-data":
+            report(self._defect)
+            return True
         if key != self._oldest_key or not self._is_in_harmed_role():
             return False
         if self._defect == "refuses-key":

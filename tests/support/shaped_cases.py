@@ -52,7 +52,7 @@ LOSSES = [name for name, defect in DEFECTS.items() if defect.effect == rules.LOS
 def suits(name, workload):
     """Return whether a shape or a flaw makes sense for the workload."""
     match name:
-        case "size-limit" | "large-refused":
+        case "size-limit" | "limit-by-key" | "large-refused" | "old-large-refused":
             return workload in REGISTERS  # no other values vary in size
         case "quota":
             return workload in REGISTERS  # only these delete keys, without which a quota looks like a defect
@@ -131,7 +131,7 @@ class Case:
 
 
 def list_addable_flaws(case):
-    return [flaw for flaw in (*DEFECTS, *HANDICAPS) if suits(flaw, case.workload) and flaw not in case.flaws]
+    return [flaw for flaw in rules.GENERATED if suits(flaw, case.workload) and flaw not in case.flaws]
 
 
 def draw_case(choose, flaw_counts=(0, 1, 2, 2)):
@@ -265,8 +265,8 @@ class Severity(IntEnum):
     INVALID = 3
 
 
-OWN_TOPICS = {obligations.NEW_KEY: "no-new-keys", obligations.SIZE: "large-refused"}
-"""Correct limits cause warnings on these topics too, so each can only be about one defect."""
+OWN_TOPICS = {obligations.NEW_KEY: ["no-new-keys"], obligations.SIZE: ["large-refused", "old-large-refused"]}
+"""Correct limits cause warnings on these topics too, so each can only be about these defects."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -317,7 +317,7 @@ class Outcome:
         accesses = self.taken.get(defect, []) + self.struck.get(defect, [])
         # An obligation without a problem causes no warning.
         reported = [each for each in self.unmet if each.problem] if AUDIT in self.warnings else []
-        candidates = [each for each in reported if OWN_TOPICS.get(each.topic, defect) == defect]
+        candidates = [each for each in reported if defect in OWN_TOPICS.get(each.topic, [defect])]
         return any(_fits(obligation, access) for obligation in candidates for access in accesses)
 
     def find_broken_law(self):
@@ -352,6 +352,8 @@ class Outcome:
                 return True
             if is_late and kind in ("write", "w", "erase", "remove"):
                 return True
+            if kind == "erase" and self.case.workload == "eventual-register":
+                return True  # any update may win, however early it was
         return False
 
 

@@ -53,7 +53,16 @@ PLACEMENTS = ("witness", "standby", "partial", "moved", "hash", "range", "follow
 
 A choice is never empty, so every combination serves each key somewhere.
 """
-LIMITS = ("late-joiner", "size-limit", "rate-limit", "quota", "declared-quota", "idle-timeout", "lagging")
+LIMITS = (
+    "late-joiner",
+    "size-limit",
+    "limit-by-key",
+    "rate-limit",
+    "quota",
+    "declared-quota",
+    "idle-timeout",
+    "lagging",
+)
 SHAPES = (*PLACEMENTS, *LIMITS)
 
 
@@ -140,7 +149,8 @@ class Onset:
     elapsed_s: Callable[[], float]
 
 
-REFUSE, IGNORE, LOSE, DELAY, FREEZE, TRAIL = "refuse", "ignore", "lose", "delay", "freeze", "trail"
+REFUSE, HANG, IGNORE, LOSE = "refuse", "hang", "ignore", "lose"
+DELAY, QUEUE, FREEZE, TRAIL = "delay", "queue", "freeze", "trail"
 
 
 class Defect(NamedTuple):
@@ -198,6 +208,11 @@ def _aim_at_large_values(onset):
     return lambda access: access.size > largest // 2
 
 
+def _aim_at_large_values_of_old_keys(onset):
+    is_large = _aim_at_large_values(onset)
+    return lambda access: is_large(access) and access.key in onset.old_keys
+
+
 def _aim_at_key(position):
     """Return the `aim` at one old key. The position is 0 for the oldest, and 1 for the newest."""
 
@@ -210,6 +225,16 @@ def _aim_at_key(position):
 
 def _aim_at_early_updates(onset):
     return lambda access: is_update(access) and onset.elapsed_s() < onset.work_s + STALL_S
+
+
+def _aim_at_some_early_reads_of_the_victim(onset):
+    is_aimed_at = _aim_at_some_reads_of_the_victim(onset)
+    return lambda access: is_aimed_at(access) and onset.elapsed_s() < onset.work_s + STALL_S
+
+
+def _aim_at_early_updates_of_some_old_keys(onset):
+    is_early = _aim_at_early_updates(onset)
+    return lambda access: is_early(access) and access.key in onset.old_keys[1::3]
 
 
 def _aim_at_reads_of_the_victim(onset):
@@ -229,6 +254,7 @@ DEFECTS = {
     "middle-lost": Defect(LOSE, _aim_at_key(1 / 2)),
     "newest-lost": Defect(LOSE, _aim_at_key(1)),
     "large-refused": Defect(REFUSE, _aim_at_large_values),
+    "old-large-refused": Defect(REFUSE, _aim_at_large_values_of_old_keys),
     "no-new-keys": Defect(REFUSE, lambda onset: lambda access: creates_key(access, onset.has_key)),
     "stall": Defect(REFUSE, _aim_at_early_updates),
 }
@@ -236,8 +262,12 @@ DEFECTS = {
 HANDICAPS = {
     "drowsy": Defect(REFUSE, lambda onset: lambda access: not is_update(access) and onset.elapsed_s() < DROWSY_S),
     "sluggish": Defect(DELAY, lambda onset: lambda access: not is_update(access)),
+    "queued": Defect(QUEUE, lambda onset: lambda access: not is_update(access)),
 }
 """A handicap stays within the timeouts, so it does no harm."""
+
+GENERATED = (*DEFECTS, "drowsy", "sluggish")
+"""The flaws of random cases. A `queued` node serves one slow read at a time, so enough clients do make it time out."""
 
 BACKLOGS = {
     "frozen": Defect(FREEZE, _aim_at_reads_of_the_victim),
@@ -247,4 +277,13 @@ BACKLOGS = {
 because the right verdict depends on the consistency that is promised.
 """
 
-FLAWS = DEFECTS | HANDICAPS | BACKLOGS
+LATE_KEYS = {
+    "late-at-one": Defect(REFUSE, _aim_at_some_early_reads_of_the_victim),
+    "hangs-at-one": Defect(HANG, _aim_at_some_early_reads_of_the_victim),
+    "late-old-keys": Defect(REFUSE, _aim_at_early_updates_of_some_old_keys),
+}
+"""Only named tests use this. With slow reads, no audit can ask for every key before the defect is over, so an added
+flaw may turn an invalid verdict into a warning.
+"""
+
+FLAWS = DEFECTS | HANDICAPS | BACKLOGS | LATE_KEYS

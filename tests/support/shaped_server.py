@@ -15,16 +15,15 @@ import sys
 import threading
 import time
 from collections import defaultdict
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, nullcontext, suppress
 
 import shaped_rules as rules
 from ailing_server import READ_STEPS, Connection, RefusedError, encode
 from matrix_store import BOOKINGS, Operations
-from shaped_rules import FLAWS, PRIMARY, SPARE, VICTIM, Access, Onset, Placement, is_update
+from shaped_rules import FLAWS, HANG, PRIMARY, SPARE, VICTIM, Access, Onset, Placement, is_update
 
 HEARTBEAT_S = 0.1
 SUSPICION_S = 0.35
-HANG = "hang"
 UNUSED_KEY = 10**9
 
 KINDS = {"members": "read", "total": "read", "balances": "read", "increase": "add", "changes": "watch"}
@@ -114,6 +113,7 @@ class Shape:
         refusals = {
             "late-joiner": lambda: first.node == SPARE and time.monotonic() < self._first_request_s + rules.JOIN_S,
             "size-limit": lambda: first.size > rules.MAX_SIZE,
+            "limit-by-key": lambda: first.size > rules.MAX_SIZE and first.key % 2 == 1,
             "quota": lambda: self._exceeds_quota(accesses),
             "declared-quota": lambda: self._exceeds_quota(accesses),
             "rate-limit": lambda: not self._take_token(),
@@ -151,6 +151,7 @@ class Cluster:
         self._salt = salt
         self._work_s = work_s
         self._lock = threading.RLock()
+        self._queues = {node: threading.Lock() for node in rules.NODES}
         self._data = Data(workload)
         self._shape = Shape(shapes, salt, self._data)
         self._served = set()
@@ -169,8 +170,10 @@ class Cluster:
                 return self._onset_s is not None
             accesses = list_accesses(node, method, arguments)
             is_slow = self._strike(rules.DELAY, accesses[:1])
-        if is_slow:
-            time.sleep(rules.SLOW_READ_S)
+            is_queued = self._strike(rules.QUEUE, accesses[:1])
+        if is_slow or is_queued:
+            with self._queues[node] if is_queued else nullcontext():
+                time.sleep(rules.SLOW_READ_S)
         with self._lock:
             return self._serve(accesses, method, arguments)
 
@@ -181,6 +184,8 @@ class Cluster:
             return HANG if shape == "followers-hang" else self._refuse(shape)
         if defect := self._strike(rules.REFUSE, accesses):
             return self._refuse(defect)
+        if self._strike(HANG, accesses):
+            return HANG
         if (as_of_s := self._find_horizon_s(accesses)) is not None:
             return self._data.pretend(method, arguments, as_of_s)
         result, has_changed = self._data.execute(method, arguments)

@@ -48,7 +48,7 @@ class KeyScope:
         self._first_index = 0
         """The index in the history from which the scope takes its keys."""
         self._first_key = 0
-        self._first_examination_ns = math.inf
+        self.first_examination_ns = math.inf
         """When the first examination of the current round began."""
         self.quota = self._create_quota(max_keys)
         """The count of the keys, if the run has to keep to a limit."""
@@ -156,15 +156,15 @@ class KeyScope:
         self._first_index += len(events)
         self._began_without_unused_keys = self.quota is not None and not self.quota.unused_count
         self.has_all_keys = False
-        self._first_examination_ns = math.inf
+        self.first_examination_ns = math.inf
         self.round_number += 1
 
     def note_examination(self) -> None:
-        self._first_examination_ns = min(self._first_examination_ns, self._environment.now_ns())
+        self.first_examination_ns = min(self.first_examination_ns, self._environment.now_ns())
 
     def find_old_keys(self) -> set[Key]:
         """Return the keys in the scope, except for the keys that audits have created since the latest round."""
-        events = [event for event in self.list_events() if event.time < self._first_examination_ns]
+        events = [event for event in self.list_events() if event.time < self.first_examination_ns]
         return set(self._workload.keys(events))
 
     def include_all_keys(self) -> None:

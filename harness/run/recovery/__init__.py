@@ -19,6 +19,7 @@ The `audit` is the stage that follows once the cluster is healthy. It is a list 
     samples      obligations: new keys, and a sample of the old keys, accept updates
     reads        obligations: some node serves every key, and replicas read all of theirs
     catch_up     obligations: replicas whose reads may lag show every acknowledged update
+    timed_reads  tries `reads` and `catch_up` on a sample of keys, before the reads of all keys can use up the time
     retries      tries obligations until the deadline; `evidence` describes a failure
     probes       performs one kind of operation on one key at one node
     replicas     reads every key through every node

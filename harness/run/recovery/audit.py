@@ -1,7 +1,8 @@
 """The audit of a healthy cluster: its obligations, in the order in which they are tried.
 
-1. A few updates and reads that must succeed by the deadline. They come first, because a cluster that recovers late
-   would otherwise pass thanks to the time that the harness spends on reading.
+1. A few updates, and the reads of a sample of keys, must succeed by the deadline. They come first, because a cluster
+   that recovers late would otherwise pass thanks to the time that the harness spends on reading. If reading all keys
+   will take long, some keys of that sample are updated too.
 2. Every key is read, and then read through every node.
 3. A sample of the old keys is updated and read back. That comes last, because it destroys evidence.
 """
@@ -19,8 +20,16 @@ from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.catch_up import wait_for_last_updates, wait_for_replicas
 from splitbrain.harness.run.recovery.probes import Probes
 from splitbrain.harness.run.recovery.replicas import ReplicaReads
-from splitbrain.harness.run.recovery.retries import OpenObligation, meet
+from splitbrain.harness.run.recovery.retries import OpenObligation, meet, meet_around
 from splitbrain.harness.run.recovery.subject import Subject
+from splitbrain.harness.run.recovery.timed_reads import TimedReads
+
+LATE_UPDATES = Obligation(
+    topic=OLD_KEY,
+    outcome=NOT_TRIED,
+    problem="most old keys were not updated within the recovery timeout, so they may have accepted updates too late",
+    advice="raise --recovery-timeout",
+)
 
 
 async def audit(subject: Subject, attempt: Attempt) -> Findings:
@@ -36,8 +45,10 @@ class _Audit:
         self._workload = subject.audited
         self._nodes = attempt.present_nodes
         self._events_before = subject.keys.list_events()
+        self._largest_updates = self._workload.list_largest_updates(self._events_before)
         self._probes = Probes(subject, self._nodes)
         self._outcomes = _list_nodes_without_clients(subject)
+        self._late_reads: Obligation | None = None
 
     @property
     def _findings(self) -> Findings:
@@ -84,15 +95,28 @@ class _Audit:
 
     async def _try_first_operations(self) -> None:
         probes = self._probes
-        workload = self._workload
         obligations = kinds.list_required_kinds(probes)
         if self._may_update_old_key_early():
             obligations += samples.list_first_old_key(probes, probes.stored_keys)
         obligations += samples.list_new_keys(probes)
-        obligations += kinds.list_sizes(probes, workload.list_largest_updates(self._events_before))
+        obligations += kinds.list_sizes(probes, self._largest_updates)
         obligations += kinds.list_expected_kinds(probes)
         with self._subject.recorder.probing():
-            await self._meet(obligations)
+            if self._subject.test.behaviour.reads_sample_first:
+                await self._meet_with_timed_reads(obligations)
+            else:
+                await self._meet(obligations)
+
+    async def _meet_with_timed_reads(self, obligations: Sequence[OpenObligation]) -> None:
+        timed_reads = TimedReads(self._probes, self._attempt, self._events_before)
+        self._outcomes += await meet_around(self._subject, self._attempt, obligations, timed_reads.read_sample)
+        if not self._has_passed or timed_reads.has_time_for_all_keys:
+            return
+        self._late_reads = await timed_reads.find_unmet()
+        has_failed = self._late_reads is not None and self._late_reads.outcome == FAILED
+        if not has_failed and self._may_update_old_key_early() and not self._subject.has_closing_faults_ahead:
+            # The updates at the end of the audit will come too late to show whether old keys have recovered in time.
+            await self._meet(samples.list_read_keys(self._probes, timed_reads.select_keys_to_update()))
 
     def _may_update_old_key_early(self) -> bool:
         if self._subject.precedes_closing_fault:
@@ -132,12 +156,15 @@ class _Audit:
             return
         stored = self._workload.list_stored_keys(subject.keys.list_events())
         old = self._find_old_keys()
-        obligations = samples.list_old_keys(
-            self._probes, [key for key in stored if key in old], [key for key in stored if key not in old]
-        )
+        stored_old = [key for key in stored if key in old]
+        obligations = samples.list_old_keys(self._probes, stored_old, [key for key in stored if key not in old])
         obligations += samples.list_empty_keys(self._probes, stored)
+        if subject.test.behaviour.sizes_old_keys:
+            obligations += kinds.list_sizes_of_old_keys(self._probes, self._largest_updates, stored_old)
         if not obligations:
             return
+        if stored_old and subject.test.behaviour.reads_sample_first and attempt.clock.is_long_after_heal():
+            self._outcomes.append(LATE_UPDATES)
 
         first_index = len(subject.recorder)
         operations = keys.FinalOperations(subject, attempt.exits, attempt.clock.began_ns, first_index)
@@ -159,6 +186,8 @@ class _Audit:
 
     def _find_old_keys(self) -> set[Key]:
         subject = self._subject
+        if subject.test.behaviour.samples_older_keys:
+            return self._probes.old_keys
         events = self._events_before
         if subject.keys.has_all_keys and subject.test.behaviour.audits_followers:
             # The new keys of the audits between the closing faults would thin out the sample.
@@ -199,8 +228,18 @@ class _Audit:
             return reads.summarize_looks(self._subject, self._attempt.first_index)
         return reads.summarize_reads(self._subject, replicas, self._nodes)
 
+    def _report_late_reads(self) -> None:
+        """Add what the sample has not met, unless the reads of all keys have failed alike, which says more."""
+        late = self._late_reads
+        if late is None:
+            return
+        alike = [each for each in self._outcomes if each.topic == late.topic]
+        if report_obligations(alike).has_passed:
+            self._outcomes.append(late)
+
     def _finish(self) -> Findings:
         subject = self._subject
+        self._report_late_reads()
         findings = self._findings
         excused = subject.cluster.ledger.list_excused(RECOVERY)
         failed = [each for each in self._outcomes if each.topic == ONE_NODE and each.outcome == FAILED]

@@ -13,7 +13,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event, Key
-from splitbrain.harness.checks.findings import MISSING_DATA_RULE
+from splitbrain.harness.checks.findings import MISSING_DATA_RULE, doubt_order
 from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, OLD_KEY, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
@@ -41,6 +41,24 @@ async def wait_for_replicas(
     if find_missing is None or subject.audited.read_kind is None:
         return []
     return await _CatchUp(subject, attempt, replicas, keys, find_missing).wait(deadline_s)
+
+
+async def find_late_replica(
+    subject: Subject,
+    attempt: Attempt,
+    replicas: ReplicaReads,
+    keys: Sequence[Key],
+    events: Sequence[Event],
+    deadline_s: float,
+) -> Obligation | None:
+    """Wait as `wait_for_replicas` does, but on a sample, and return the failure of a replica that is behind in the end.
+
+    That only makes the verdict unknown, since the replica may be catching up on other keys.
+    """
+    find_missing = subject.audited.expect_updates(events)
+    if find_missing is None:
+        return None
+    return await _CatchUp(subject, attempt, replicas, keys, find_missing).find_late_replica(deadline_s)
 
 
 async def wait_for_last_updates(
@@ -85,22 +103,38 @@ class _CatchUp:
         """When each node last gave a new answer for a key on which it was behind."""
 
     async def wait(self, deadline_s: float) -> list[Obligation]:
-        clients = self._clients
         for key in self._keys:
             if not self._replicas.find_answers(key):
                 await self._replicas.read_anywhere(key, self._attempt.present_nodes)  # or a lagging read stays the last
+        behind = await self._read_while_behind(self._keys, deadline_s)
+        return [] if behind is None else await self._conclude(behind, deadline_s)
 
+    async def find_late_replica(self, deadline_s: float) -> Obligation | None:
+        """Wait for one key at a time, so that slow reads of the other keys give a replica no more time."""
+        for key in self._keys:
+            # If the wait for another key has taken all the time, the answers for this key are out of date.
+            behind = await self._read_while_behind([key], max(deadline_s, self._clients.now_s()))
+            if behind is None:
+                return None
+            for node in behind:
+                if node not in self._replicas.find_errors(key):
+                    return self._describe_lateness(key, node, is_lagging=bool(self._find_lagging(key)))
+        return None
+
+    async def _read_while_behind(self, keys: Sequence[Key], deadline_s: float) -> _Behind | None:
+        """Return what is still behind after the deadline, or None if a node's exit has interrupted the reads."""
+        clients = self._clients
         began_s = clients.now_s()
-        behind = self._find_behind(self._keys)
+        behind = self._find_behind(keys)
         asked_s = began_s
         while behind and asked_s < deadline_s + LAST_TRIES_S:
             if await self._attempt.is_interrupted():
-                return []
+                return None
             await clients.back_off(began_s, limit_s=self._attempt.clock.allowance_s / 2)
             asked_s = clients.now_s()
             await clients.on_all(list(behind), partial(self._read_again, behind))
-            behind = self._find_behind(list(dict.fromkeys(key for keys in behind.values() for key in keys)))
-        return await self._conclude(behind, deadline_s)
+            behind = self._find_behind(list(dict.fromkeys(key for own in behind.values() for key in own)))
+        return behind
 
     def _find_lagging(self, key: Key) -> dict[Node, Missing]:
         answers = self._replicas.find_answers(key)
@@ -154,17 +188,24 @@ class _CatchUp:
         if node not in behind or node in self._replicas.find_errors(behind[node][0]):
             return replace(met, outcome=NOT_TRIED, problem=f"{node} had not caught up, but did not have to serve")
 
-        failure = replace(met, outcome=FAILED, evidence=replace(gather_for_key(self._subject, key, ()), node=node))
-        name = name_key(self._subject, key)
         # If replicas only differ, any of them may be the replica that is behind.
         changed_s = self._changed_s.get(node, 0) if lagging else max(self._changed_s.values(), default=0)
         if changed_s >= deadline_s - self._attempt.clock.allowance_s:
-            activity = f"{node} was still catching up" if lagging else "the replicas were still converging"
-            problem = f"{activity} at the recovery timeout, for example on {name}"
-            return replace(failure, if_failed="unknown", problem=problem, advice="raise --recovery-timeout")
+            return self._describe_lateness(key, node, is_lagging=bool(lagging))
+        failure = self._build_failure(key, node)
         if not lagging:
-            return replace(failure, problem=f"the replicas still differ on {name}")
+            return replace(failure, problem=f"the replicas still differ on {name_key(self._subject, key)}")
         return self._describe_missing(failure, key, node)
+
+    def _build_failure(self, key: Key, node: Node) -> Obligation:
+        evidence = replace(gather_for_key(self._subject, key, ()), node=node)
+        return Obligation(topic=CATCH_UP, outcome=FAILED, nodes=(node,), evidence=evidence)
+
+    def _describe_lateness(self, key: Key, node: Node, is_lagging: bool) -> Obligation:
+        activity = f"{node} was still catching up" if is_lagging else "the replicas were still converging"
+        problem = f"{activity} at the recovery timeout, for example on {name_key(self._subject, key)}"
+        failure = self._build_failure(key, node)
+        return replace(failure, if_failed="unknown", problem=problem, advice="raise --recovery-timeout")
 
     def _is_certain(self, key: Key, node: Node) -> bool:
         """Whichever update is the last, replicas that still disagree have not converged."""
@@ -177,8 +218,7 @@ class _CatchUp:
         lack = f"at {alike}, {name_key(self._subject, key)} still lacks {lagging[node].description}"
         problem = short(f"acknowledged data is missing: {lack}", 300)
         if not self._is_certain(key, node):
-            problem = f"it seems that {problem}, but the system may have ordered the updates differently"
-            return replace(failure, if_failed="unknown", problem=problem)
+            return replace(failure, if_failed="unknown", problem=doubt_order(problem))
         # Without a rule, the failure is left to the check of the history, which has a counterexample.
         return replace(
             failure, problem=problem, rule="" if self._subject.audited.checks_last_read else MISSING_DATA_RULE

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nodes.runtime import Runtime
 from splitbrain.harness.run.recovery.subject import Subject
 
@@ -102,6 +103,15 @@ class RecoveryClock:
         promised_s = self.began_ns / 1e9 + self.convergence_s if self._subject.is_eventual else 0
         return max(self.find_deadline_s(first_read_s), promised_s)
 
+    def is_long_after_heal(self) -> bool:
+        """Return whether even the allowance is over, counted from the last heal. An earlier audit may have used it."""
+        faults = recorded_faults(self._subject.recorder.peek())
+        if not faults:
+            return False
+        ends_ns = [(fault.stop or fault.start).completed_ns for fault in faults]
+        healed_ns = max(*ends_ns, self._subject.keys.first_examination_ns)
+        return (self._runtime.now_ns() - healed_ns) / 1e9 > self._replica_limit_s + self.allowance_s
+
     def restart(self) -> None:
         """Give the cluster the whole limit again."""
         self._end_ns = self._runtime.now_ns() + int(self.limit_s * 1e9)
@@ -133,9 +143,12 @@ class RecoveryClock:
         return Timer(self._runtime, self.timeout_s)
 
     def start_replica_timer(self) -> Timer:
-        """Return the timer for reads of every replica, which may have been promised more time to converge."""
-        limit_s = max(self.timeout_s, self.convergence_s) if self._subject.is_eventual else self.timeout_s
-        return Timer(self._runtime, limit_s)
+        return Timer(self._runtime, self._replica_limit_s)
+
+    @property
+    def _replica_limit_s(self) -> float:
+        """The time for reads of every replica, which may have been promised more time to converge."""
+        return max(self.timeout_s, self.convergence_s) if self._subject.is_eventual else self.timeout_s
 
     def start_convergence_timer(self) -> Timer:
         return Timer(self._runtime, self.convergence_s)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from itertools import product
 
@@ -12,9 +13,11 @@ from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
 from splitbrain.harness.checks.obligations import ANY_NODE, FAILED, MET, NOT_TRIED, ONE_NODE, SIZE, Obligation
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_nodes
+from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_key, gather_for_nodes
 from splitbrain.harness.run.recovery.probes import Probes
 from splitbrain.harness.run.recovery.retries import OpenObligation, Try
+from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.workloads.auditable import LargeUpdate
 
 _NEW_KEY_TRIES = 4
@@ -56,6 +59,23 @@ def list_expected_kinds(probes: Probes) -> list[OpenObligation]:
 
 def list_sizes(probes: Probes, updates: Sequence[LargeUpdate]) -> list[OpenObligation]:
     return [_OfSize(probes, update) for update in updates]
+
+
+def list_sizes_of_old_keys(probes: Probes, updates: Sequence[LargeUpdate], keys: Sequence[Key]) -> list[OpenObligation]:
+    """Return the obligations that one of these old `keys` accepts each size, which a new key has accepted already."""
+    if not updates or not keys:
+        return []
+    candidates = _select_unchanged(probes.subject, keys) or keys
+    return [_OfSizeOnOldKey(probes, update, candidates) for update in updates]
+
+
+def _select_unchanged(subject: Subject, keys: Sequence[Key]) -> list[Key]:
+    """Return the keys that have had no update since the last fault began. Any other key may be as good as new."""
+    events = subject.recorder.peek()
+    began_ns = max((fault.start.invoked_ns for fault in recorded_faults(events)), default=math.inf)
+    updates = (event for event in events if event.time >= began_ns and subject.audited.is_update(event))
+    changed = {key for update in updates for key in subject.audited.find_keys(update)}
+    return [key for key in keys if key not in changed]
 
 
 def choose_rule(probes: Probes, kind: str) -> str:
@@ -101,7 +121,7 @@ class _OfKind(OpenObligation):
     async def try_once(self, this: Try) -> bool:
         if self._is_met_already():
             return True
-        nodes = [node for node in self._probes.rank_nodes(self._kind) if node in self.nodes]
+        nodes = this.select_nodes(node for node in self._probes.rank_nodes(self._kind) if node in self.nodes)
         pairs = product(self._choose_keys(this), nodes)
         for key, node in sorted(pairs, key=lambda pair: self._probes.is_hanging(self._kind, pair[1])):
             refusal = await self._probes.probe(self._kind, key, node, this, self.value)
@@ -204,6 +224,31 @@ class _OfSize(_AtAnyNode):
     def _describe_failure(self, failure: Obligation) -> Obligation:
         problem = f"no node accepts a value of {self._size} bytes any more"
         return replace(failure, problem=problem, rule="a size of value is no longer accepted")
+
+
+class _OfSizeOnOldKey(_OfSize):
+    """The obligation that one of the `keys` accepts the value. All sizes begin with one key, to spare the others."""
+
+    def __init__(self, probes: Probes, update: LargeUpdate, keys: Sequence[Key]) -> None:
+        super().__init__(probes, update)
+        middle = len(keys) // 2
+        self._old_keys = [*keys[middle:], *keys[:middle]]
+        self._own_keys = [update.key] if update.key in keys else []
+        """The key that has accepted the value before. Only its refusal cannot be due to a limit for certain keys."""
+
+    def _choose_keys(self, this: Try) -> list[Key]:
+        key = self._old_keys[this.number % len(self._old_keys)]
+        return list(dict.fromkeys([key, *self._own_keys]))
+
+    def _describe_failure(self, failure: Obligation) -> Obligation:
+        problem = f"no node accepts a value of {self._size} bytes on an old key"
+        key, *_ = self._own_keys or self._old_keys
+        evidence = gather_for_key(self._subject, key, self._refusals)
+        failure = replace(super()._describe_failure(failure), problem=problem, evidence=evidence)
+        if self._own_keys:
+            return failure
+        problem += ", which is damage unless the limit on sizes depends on the key"
+        return replace(failure, problem=problem, if_failed="warning")
 
 
 class _AtOneNode(_OfKind):

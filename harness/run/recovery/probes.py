@@ -215,19 +215,13 @@ class Probes:
         return Refusal(node, str(failure), prepares=self._workload.find_kind(completion) != kind)
 
     async def perform(self, node: Node, this: Try, operation: Template) -> Event:
-        """Perform one operation at the node. Raises `NoSuccess`.
-
-        Before the last tries, a node that has just timed out is not asked again for as long as that took.
-        """
+        """Perform one operation at the node. Raises `NoSuccess`."""
         if self._pause_s:
             await self.subject.cluster.environment.sleep(self._pause_s)
         is_update = self._workload.find_kind(operation) not in self._workload.reads
         thread = self._clients.find_thread(node)
         await self._clients.wait_until_free(thread)
-        timeout = self._timeouts.get((node, is_update))
-        if timeout is not None and node in this.skipped:
-            raise NoSuccess(timeout)
-        if timeout is not None and not this.is_last and self._is_recent(timeout):
+        if timeout := self._find_reason_to_skip(node, this, is_update):
             raise NoSuccess(timeout)
 
         self._timeouts.pop((node, is_update), None)
@@ -246,10 +240,29 @@ class Probes:
             self.has_created_key |= key in self._new_keys
         return completion
 
+    def _find_reason_to_skip(self, node: Node, this: Try, is_update: bool) -> Event | None:
+        """Return the timeout because of which this try does not ask the node.
+
+        Before the last tries, a node that has just timed out is not asked again for as long as that took.
+        """
+        timeout = self._timeouts.get((node, is_update))
+        may_wait = node not in this.skipped and self._clients.now_s() < this.last_timeout_s
+        if may_wait:
+            return timeout if timeout and not this.is_last and self._is_recent(timeout) else None
+        has_answered = self.subject.cluster.served_ns.get(node, -1) >= self.began_ns
+        if has_answered or not self.subject.test.behaviour.limits_hanging_tries:
+            return timeout
+        return timeout or self._timeouts.get((node, not is_update))
+
     def _is_recent(self, completion: Event) -> bool:
         return self.subject.now_ns() - completion.time < self.subject.test.operation_timeout_s * 1e9
 
     # -- the reads before an update
+
+    def note_states(self, states: Mapping[Key, object]) -> None:
+        """Note what these keys hold, which have just been read through every node."""
+        self._known.update(states)
+        self._states.update(states)
 
     async def _read_before_update(self, key: Key, node: Node, this: Try) -> object:
         """Return what the key holds, or None if no read can tell. Raises `_UnreadError`."""

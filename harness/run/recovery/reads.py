@@ -25,7 +25,7 @@ from splitbrain.harness.run.recovery.updates import build_warm_up, warm_up_threa
 class EveryKey(OpenObligation):
     """The obligation that the workload's final `operations` succeed on each of their keys, at some node.
 
-    The `served` keys have just been read, and are not asked for again.
+    The `served` keys are not asked for, because other reads cover them.
     """
 
     def __init__(
@@ -50,7 +50,7 @@ class EveryKey(OpenObligation):
             return not self._unserved
 
         self._refused = self._list_starved(self._refused) or self._choose_refused_key()
-        for node in self._order_nodes():
+        for node in this.select_nodes(self._order_nodes()):
             if node not in this.skipped and self._list_starved(self._refused):
                 await self._request_at(node)
         if self._list_starved(self._refused):
@@ -102,7 +102,7 @@ class EveryKey(OpenObligation):
     async def _request(self, keys: Sequence[Key], threads: Collection[int], end_ns: int | None = None) -> None:
         await warm_up_threads(self._subject, self._warm_up, threads)
         if self._may_excuse_loss(threads):
-            keys = self._list_starved(keys)
+            keys = self._select_for_silent_nodes(keys)
         await self._operations.request(keys, threads, end_ns)
         self._unserved = self._subject.workload.unserved(self._keys, self._subject.recorder.events(self._first_index))
         self.progress = len(self._keys) - len(self._unserved)
@@ -113,6 +113,16 @@ class EveryKey(OpenObligation):
         if self._warm_up is None or not test.behaviour.prefers_answering_nodes:
             return False
         return all(self.may_hang(test.find_node(thread)) for thread in threads)
+
+    def _select_for_silent_nodes(self, keys: Sequence[Key]) -> list[Key]:
+        """Risk only one key, which has had no answer. A silent node that owns this key gets all keys afterwards."""
+        starved = self._list_starved(keys)
+        if not self._subject.test.behaviour.limits_hanging_tries or not self._operations.list_answering_nodes():
+            return starved
+        if keys == self._refused:
+            return starved  # every node must be asked before the obligation can fail
+        answered = {answer.key for answer in filter(is_answer, self._subject.recorder.peek(self._first_index))}
+        return [key for key in starved if key not in answered][-1:]  # most likely a key of the audit's probes
 
     def _order_nodes(self) -> list[Node]:
         answering = self._operations.list_answering_nodes()
@@ -149,21 +159,32 @@ def list_refused_reads(
     A follower or a shard may refuse keys, unless it has served them before or gives an unusual error.
     """
     proofs = subject.successes.proofs
-    required: list[OpenObligation] = []
     expected: list[OpenObligation] = []
     for node in nodes:
         errors = {key: replicas.find_errors(key)[node] for key in keys if node in replicas.find_errors(key)}
-        is_bound = node in subject.list_bound_nodes()
-        owed = proofs.select_owed_reads(node, list(errors), subject.cluster.system.max_keys) if is_bound else []
+        owed = _select_owed_keys(subject, replicas, node, keys)
         others = list(filterfalse(set(owed).__contains__, errors))
         unusual = [key for key in others if not proofs.is_usual(errors[key])]
         served = [key for key in others if proofs.has_served_key(node, key)]
-        if owed:
-            required.append(_RefusedReads(subject, replicas, node, owed))
         if (unusual or served) and node in replicas.serving_nodes:
             suspicious = list(dict.fromkeys([*unusual, *served]))
             expected.append(_ExpectedReads(subject, replicas, node, suspicious, is_patient=bool(unusual)))
-    return [*required, *expected]
+    return [*list_owed_reads(subject, replicas, nodes, keys), *expected]
+
+
+def list_owed_reads(
+    subject: Subject, replicas: ReplicaReads, nodes: Sequence[Node], keys: Sequence[Key]
+) -> list[OpenObligation]:
+    """Return only the required obligations of `list_refused_reads`."""
+    owed = {node: _select_owed_keys(subject, replicas, node, keys) for node in nodes}
+    return [_RefusedReads(subject, replicas, node, own) for node, own in owed.items() if own]
+
+
+def _select_owed_keys(subject: Subject, replicas: ReplicaReads, node: Node, keys: Sequence[Key]) -> list[Key]:
+    if node not in subject.list_bound_nodes():
+        return []
+    refused = [key for key in keys if node in replicas.find_errors(key)]
+    return subject.successes.proofs.select_owed_reads(node, refused, subject.cluster.system.max_keys)
 
 
 class _RefusedReads(OpenObligation):

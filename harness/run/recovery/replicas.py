@@ -13,6 +13,7 @@ from itertools import chain
 
 from splitbrain.checkers.history import Key
 from splitbrain.checkers.history.display import format_value, format_values
+from splitbrain.harness.checks.coverage import is_timeout_error
 from splitbrain.harness.checks.findings import Findings
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
@@ -54,7 +55,8 @@ class ReplicaReads:
         return frozenset(chain.from_iterable(self._left_out.values()))
 
     def list_left_out(self, node: Node) -> Collection[Key]:
-        return self._left_out[node]
+        """Return the keys for which the node had no time, and which it has not served later either."""
+        return [key for key in self._left_out[node] if node not in self._states[key]]
 
     def count_read_keys(self, node: Node) -> int:
         """Return how many keys the node has served, in this audit or just before as the leader."""
@@ -156,12 +158,38 @@ class ReplicaReads:
                 if not has_reconnected:
                     clients.reconnect(thread)
                     has_reconnected = True
+                if self._may_overload(key, thread):
+                    return
                 if not is_silent():
                     await self.read(key, thread)
 
         await clients.on_all(clients.list_threads(node)[:_MAX_THREADS_PER_NODE], read_on)
         if not is_silent():
             self._left_out[node].update(remaining)
+
+    async def read_once(self, keys: Sequence[Key], nodes: Sequence[Node], end_s: float) -> list[Node]:
+        """Ask each of the nodes once for each key. Return the nodes that had keys left at the time `end_s`."""
+        remaining = {node: deque(_alternate_ends(keys)) for node in nodes}
+
+        async def read_on(thread: int) -> None:
+            own = remaining[self._subject.test.find_node(thread)]
+            while own and self._clients.now_s() < end_s:
+                key = own.popleft()
+                if not await self.read(key, thread) and self._may_overload(key, thread):
+                    return
+
+        threads = [thread for node in nodes for thread in self._clients.list_threads(node)[:_MAX_THREADS_PER_NODE]]
+        await self._clients.on_all(threads, read_on)
+        return [node for node in nodes if remaining[node]]
+
+    def _may_overload(self, key: Key, thread: int) -> bool:
+        """Return whether the thread should leave the node to its first thread, since the read of the key timed out.
+
+        A slow node may queue its requests, and the backlog of several threads would make the last tries time out too.
+        """
+        node = self._subject.test.find_node(thread)
+        is_extra = self._subject.test.behaviour.limits_hanging_tries and thread != self._clients.find_thread(node)
+        return is_extra and is_timeout_error(self._errors[key].get(node))
 
     async def read_anywhere(self, key: Key, nodes: Sequence[Node]) -> None:
         """Read the key through the first of the nodes that answers."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from itertools import count
 from typing import NamedTuple
 
@@ -34,6 +34,14 @@ class Try(NamedTuple):
     """Tells a try that has had a refusal whether to leave the other nodes and keys to the last tries."""
     skipped: Collection[Node] = ()
     """The hanging nodes for which this try must not wait. A later try asks them before the obligation can fail."""
+    exhausted: Collection[Node] = ()
+    """The nodes whose last tries are over. They may still prepare a key for the hanging nodes."""
+    last_timeout_s: float = math.inf
+    """From when the try must not wait for a hanging node, since the timeout would end after the deadline."""
+
+    def select_nodes(self, nodes: Iterable[Node]) -> list[Node]:
+        """Return the nodes at which the obligation can still be met."""
+        return [node for node in nodes if node not in self.exhausted]
 
 
 class OpenObligation(ABC):
@@ -75,6 +83,26 @@ async def meet(
     return await _Retries(subject, attempt, obligations, stop_s).run()
 
 
+async def meet_around(
+    subject: Subject, attempt: Attempt, obligations: Sequence[OpenObligation], work: Callable[[float], Awaitable[None]]
+) -> list[Obligation]:
+    """Do what `meet` does, and also the `work`, which is given the time by which it must end.
+
+    The work begins once the obligations are met, or else halfway to the deadline. An obligation that a correct system
+    may fail, such as a new key under a quota, would otherwise leave it no time.
+    """
+    return await _Retries(subject, attempt, obligations, math.inf).run_around(work)
+
+
+async def meet_after_refusal(
+    subject: Subject, attempt: Attempt, obligations: Sequence[OpenObligation], asked_s: float
+) -> list[Obligation]:
+    """Do what `meet` does for operations that were first tried at that time, and refused."""
+    retries = _Retries(subject, attempt, obligations, math.inf)
+    retries.note_refusal(asked_s)
+    return await retries.run()
+
+
 class _Retries:
     def __init__(
         self, subject: Subject, attempt: Attempt, obligations: Sequence[OpenObligation], stop_s: float
@@ -90,8 +118,24 @@ class _Retries:
         self._tries = dict.fromkeys(obligations, 0)
         self._failing_since_s: dict[OpenObligation, float] = {}
 
+    def note_refusal(self, asked_s: float) -> None:
+        self._tries = dict.fromkeys(self._obligations, 1)
+        self._failing_since_s = dict.fromkeys(self._obligations, asked_s)
+
     async def run(self) -> list[Obligation]:
         await self._try_at_once()
+        return await self._finish()
+
+    async def run_around(self, work: Callable[[float], Awaitable[None]]) -> list[Obligation]:
+        halfway_s = self._clients.now_s() + self._clock.remaining_s / 2
+        await self._try_at_once()
+        await self._retry_until_deadline(halfway_s)
+        # The work's last operation must not delay the last tries.
+        reserve_s = self._operation_timeout_s if self._list_retried() else 0
+        await work(self._clock.deadline_s - reserve_s)
+        return await self._finish()
+
+    async def _finish(self) -> list[Obligation]:
         await self._retry_until_deadline()
         outcomes: list[Obligation] = []
         for obligation in self._obligations:
@@ -113,11 +157,15 @@ class _Retries:
         """Return whether something has failed up to the deadline. Other work would now give it more time."""
         return self._clock.is_overdue and not self._done.issuperset(self._failing_since_s)
 
-    async def _retry_until_deadline(self) -> None:
+    def _list_retried(self) -> list[OpenObligation]:
+        return [each for each in self._failing_since_s if each.is_patient and each not in self._done]
+
+    async def _retry_until_deadline(self, early_end_s: float = math.inf) -> None:
         began_s = self._clients.now_s()
         for number in count(1):
-            retried = [each for each in self._failing_since_s if each.is_patient and each not in self._done]
-            if not retried or self._clock.is_overdue or await self._attempt.is_interrupted():
+            retried = self._list_retried()
+            has_time = not self._clock.is_overdue and self._clients.now_s() < early_end_s
+            if not retried or not has_time or await self._attempt.is_interrupted():
                 return
             await self._clients.back_off(began_s, limit_s=self._clock.remaining_s)
             for node in dict.fromkeys(node for obligation in retried for node in obligation.nodes):
@@ -140,6 +188,7 @@ class _Retries:
         """Give the obligation its last tries. Return False if a node's exit has interrupted them."""
         clients = self._clients
         began_s = clients.now_s()
+        skipped: list[Node] = []
         for number in count():
             if await self._attempt.is_interrupted():
                 return False
@@ -147,8 +196,9 @@ class _Retries:
                 for node in obligation.nodes:
                     clients.prepare_try(node, number + 1)  # the first try has a new client
             progress = obligation.progress
+            exhausted = self._list_exhausted(obligation, began_s, skipped)
             skipped = self._list_skipped(obligation, began_s)
-            if await self._try(obligation, is_last=True, skipped=skipped):
+            if await self._try(obligation, is_last=True, skipped=skipped, exhausted=exhausted):
                 break
             if obligation.progress > progress:
                 began_s = self._failing_since_s[obligation] = clients.now_s()
@@ -164,11 +214,24 @@ class _Retries:
         hanging = list(filter(obligation.may_hang, obligation.nodes))
         return hanging if len(hanging) < len(obligation.nodes) else []
 
+    def _list_exhausted(self, obligation: OpenObligation, began_s: float, skipped: Collection[Node]) -> list[Node]:
+        """Once the time is over, only the nodes that the previous try has `skipped` get another try."""
+        if not skipped or not self._behaviour.limits_hanging_tries:
+            return []
+        is_over = self._clients.now_s() >= self._find_end_s(obligation, began_s)
+        return [node for node in obligation.nodes if node not in skipped] if is_over else []
+
     def _find_end_s(self, obligation: OpenObligation, began_s: float) -> float:
         deadline_s = self._clock.find_deadline_s(self._failing_since_s[obligation]) if obligation.is_patient else 0
         return max(began_s, deadline_s) + LAST_TRIES_S
 
-    async def _try(self, obligation: OpenObligation, is_last: bool = False, skipped: Collection[Node] = ()) -> bool:
+    async def _try(
+        self,
+        obligation: OpenObligation,
+        is_last: bool = False,
+        skipped: Collection[Node] = (),
+        exhausted: Collection[Node] = (),
+    ) -> bool:
         began_s = self._clients.now_s()
         number = self._tries[obligation]
         self._tries[obligation] += 1
@@ -180,7 +243,10 @@ class _Retries:
             is_last,
             must_stop=lambda: is_before_deadline and self._clock.is_overdue,
             skipped=skipped,
+            exhausted=exhausted,
         )
+        if is_before_deadline and not is_last and self._behaviour.limits_hanging_tries:
+            this = this._replace(last_timeout_s=self._clock.deadline_s - self._operation_timeout_s)
         if await obligation.try_once(this):
             self._done.add(obligation)
         else:

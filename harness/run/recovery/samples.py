@@ -5,7 +5,7 @@ Every topology serves each key somewhere, so these obligations need no proof abo
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 
 from msgspec.structs import replace
@@ -63,21 +63,38 @@ def list_first_old_key(probes: Probes, stored: Sequence[Key]) -> list[OpenObliga
     return [_OnKey(probes, OLD_KEY, stored[len(stored) // 3], kinds)]
 
 
+def list_read_keys(probes: Probes, states: Mapping[Key, object]) -> list[OpenObligation]:
+    """Return the obligations of old keys that have just been read through every node, and had these `states`."""
+    kinds = _list_served_kinds(probes)[:1]
+    probes.note_states(states)
+    return [_OnKey(probes, OLD_KEY, key, kinds) for key in states] if kinds else []
+
+
 def list_old_keys(probes: Probes, stored: Sequence[Key], new: Sequence[Key]) -> list[OpenObligation]:
     """Return the obligations of a sample that is spread over the `stored` keys, and topped up with the `new` keys."""
     kinds = _list_served_kinds(probes)
     if not kinds:
         return []
-    wanted = _KEYS_WITH_STREAMS if probes.has_streams else _OLD_KEYS
-    size = min(wanted, len(stored))
+    wanted = count_old_keys(probes)
     random = Random(f"{probes.subject.test.seed}/sample/{probes.first_index}")
-    parts = (stored[number * len(stored) // size : (number + 1) * len(stored) // size] for number in range(size))
-    sample = [*map(random.choice, parts), *new][:wanted]
+    sample = [*draw_evenly(random, stored, wanted), *new][:wanted]
     if probes.subject.test.behaviour.samples_every_node:
         sample = _cover_nodes(probes, sample, stored, kinds)
     # Only a key's first update meets the data from before the faults, so each kind has its turn to be the first.
     orders = [[*kinds[first:], *kinds[:first]] for first in range(len(kinds))]
     return [_OnKey(probes, OLD_KEY, key, orders[number % len(orders)]) for number, key in enumerate(sample)]
+
+
+def count_old_keys(probes: Probes) -> int:
+    """Return the size of a sample of old keys."""
+    return _KEYS_WITH_STREAMS if probes.has_streams else _OLD_KEYS
+
+
+def draw_evenly(random: Random, keys: Sequence[Key], limit: int) -> list[Key]:
+    """Divide the keys into at most that many equal parts, and return one key of each part."""
+    size = min(limit, len(keys))
+    parts = (keys[number * len(keys) // size : (number + 1) * len(keys) // size] for number in range(size))
+    return [random.choice(part) for part in parts]
 
 
 def _cover_nodes(probes: Probes, sample: Sequence[Key], stored: Sequence[Key], kinds: Sequence[str]) -> list[Key]:
@@ -125,7 +142,7 @@ class _OnKey(OpenObligation):
         return True
 
     async def _try_kind(self, this: Try) -> bool:
-        for node in dict.fromkeys([*self._servers, *self._order_nodes()]):
+        for node in this.select_nodes(dict.fromkeys([*self._servers, *self._order_nodes()])):
             refusal = await self._probes.probe(self._kind, self._key, node, this)
             if refusal is None:
                 self._servers[node] = None

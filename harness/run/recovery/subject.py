@@ -35,6 +35,8 @@ class Subject(Struct, frozen=True, kw_only=True):
     success_table: SuccessTable | None
     spares_old_keys: bool = False
     """Whether the keys will be read again after a restart or under other leaders. An update would hide their damage."""
+    has_closing_faults_ahead: bool = False
+    """Whether the old keys are spared for a closing restart or for other leaders, and not just for a later round."""
     read_as_leader: Mapping[Node, frozenset[Key]] = {}
     """The keys that have just been read through each node while it led. Only an earlier revision skips them."""
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.checks.findings import MISSING_DATA_RULE
-from splitbrain.harness.checks.obligations import EVERY_KEY, FAILED, LEADER, MET, NOT_TRIED, RESTART
+from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, LEADER, MET, NOT_TRIED, READS, RESTART
 from splitbrain.harness.checks.points import find_last_hit
 from splitbrain.harness.definition.revisions import LATEST
 from splitbrain.harness.environments.points import Point
@@ -38,7 +38,7 @@ pytestmark = [
 
 ADAPTERS = Path(__file__).parents[2] / "support" / "forwarding_store.py"
 STORE = f"{ADAPTERS}:ForwardingStore"
-SETTINGS = ("defect", "victim", "witness", "reads", "shows", "onset")
+SETTINGS = ("defect", "victim", "witness", "reads", "shows", "onset", "pace")
 NODES = ("n1", "n2", "n3")
 DEFAULTS = {"seed": 1, "nodes": 3, "rate": 50, "time_limit": 0.1, "recovery_timeout": 20, "revision": LATEST}
 
@@ -174,6 +174,48 @@ def test_a_key_that_only_one_leader_refuses_causes_a_warning(run_store, obligati
     assert failed.evidence.node == "n2"
     assert "refuses-key" in failed.evidence.error
     assert failed.problem in run.results.warnings["audit"]
+
+
+# -- keys that recover too late, while the audit is busy with other keys
+
+MANY_KEYS = {"reads": "local", "preload": 120, "recovery_timeout": 5}
+ONE_RESTART = {"nemesis": None, "scenario": ["wait 3s", "end workload", "start restart:all"]}
+
+
+@pytest.mark.parametrize("pace", sweep(["slow", "fast"], few=1))
+@pytest.mark.parametrize(("victim", "topic"), sweep([("n2", READS), ("all", EVERY_KEY)], few=1))
+def test_slow_reads_give_refused_keys_no_more_time(run_store, victim, topic, pace):
+    run = run_store(defect="late-keys", victim=victim, pace=pace, **MANY_KEYS, **ONE_RESTART)
+    assert_failed(run, "recovery")
+    (failed,) = (each for each in run.results.audit.obligations if each.outcome == FAILED)
+    assert failed.topic == topic
+    assert "late-keys" in failed.evidence.error
+
+
+@pytest.mark.slow
+def test_slow_reads_give_the_closing_restart_no_more_time(run_store):
+    options = {"nemesis": "none", "time_limit": 3, "closing_faults": "transfer,restart"}
+    assert_failed(run_store(defect="late-keys", victim="all", pace="slow", **MANY_KEYS, **options), "recovery")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("victim", ["n2", "all"])
+@pytest.mark.parametrize(("pace", "verdict"), [("fast", "invalid"), ("slow", "unknown")])
+def test_slow_reads_do_not_let_a_replica_pass_that_catches_up_too_late(run_store, victim, pace, verdict):
+    # By the end of the slow reads, the history shows that nothing was lost.
+    run = run_store(workload="set", defect="late-data", victim=victim, pace=pace, **MANY_KEYS, **ONE_RESTART)
+    assert run.verdict == verdict, run.reason
+    assert CATCH_UP in {each.topic for each in run.results.audit.obligations if each.outcome == FAILED}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("victim", ["n2", "all"])
+@pytest.mark.parametrize("defect", ["late-keys", "late-data"])
+def test_slow_reads_do_not_fail_keys_that_recover_just_in_time(run_store, defect, victim):
+    options = {**MANY_KEYS, **ONE_RESTART, "recovery_timeout": 8.5}
+    run = run_store(workload="set", defect=defect, victim=victim, pace="slow", **options)
+    run.assert_valid()
+    assert_struck(run, defect, "n2")
 
 
 # -- damage that only a follower's own reads show

@@ -9,8 +9,9 @@ from functools import cache
 import pytest
 
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
-from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, NEW_KEY, OLD_KEY, ONE_NODE, READS
+from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, NEW_KEY, OLD_KEY, ONE_NODE, READS, SIZE
 from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.run.recovery.audit import LATE_UPDATES
 from support.shaped_cases import Case, play
 from support.shaped_rules import COMMON_ERROR, MAX_KEYS, NODES, VICTIM
 from support.sweeps import sweep
@@ -147,6 +148,30 @@ def test_the_sample_has_a_key_of_the_smallest_shard(run_store):
     assert find_failure(outcome, OLD_KEY).evidence.key == 0
 
 
+@pytest.mark.slow
+def test_the_keys_of_the_last_rounds_audit_do_not_displace_old_keys_from_the_sample(run_store):
+    outcome = run_store("set/any/none moment_s=0 work_s=3 rate=25")
+    additions = [each for each in outcome.run.history if (each.f, each.status) == ("add", "ok")]
+    old = {each.key for each in additions if each.call_time < outcome.workload_end_ns}
+    updated = {each.key for each in additions if each.call_time >= outcome.workload_end_ns}
+    assert old
+    assert old <= updated
+
+
+@pytest.mark.parametrize("workload", sweep(["register", "cas-register"], few=1))
+def test_old_keys_must_accept_each_size_although_new_keys_do(run_store, workload):
+    failure = find_failure(run_store(f"{workload}/any/old-large-refused"), SIZE)
+    assert failure.evidence.key is not None
+    assert failure.evidence.last_update
+
+
+@pytest.mark.slow
+def test_a_size_that_only_other_keys_had_accepted_causes_a_warning(run_store):
+    outcome = run_store("eventual-register/any/old-large-refused")
+    assert outcome.run.verdict == "valid", outcome
+    assert find_failure(outcome, SIZE, "warning").problem in outcome.warnings["audit"]
+
+
 def test_a_shard_that_stays_read_only_is_invalid(run_store):
     outcome = run_store("register/any/third-read-only")
     assert find_check(outcome).verdict == "invalid", outcome
@@ -182,6 +207,75 @@ def test_slower_reads_do_not_turn_a_late_recovery_valid(run_store):
     for flaws in ("stall", "stall+drowsy"):
         outcome = run_store(f"register/any/{flaws}")
         assert find_check(outcome).verdict == "invalid", outcome
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        "feed/followers-hang/stall seed=42",
+        "cas-register/followers-hang/stall fault=partition moment_s=0 work_s=3 concurrency=12 seed=50",
+    ],
+)
+def test_followers_that_hang_give_the_leader_no_more_time(run_store, name):
+    outcome = run_store(f"{name} has_one_error=False")
+    assert find_check(outcome).verdict == "invalid", outcome
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["set/any", "watch/any", "list-append/hash", "register/followers-read"])
+def test_slower_reads_do_not_hide_keys_that_a_node_serves_too_late(run_store, name):
+    outcome = run_store(f"{name}/late-at-one+sluggish")
+    assert find_check(outcome).verdict == "invalid", outcome
+
+
+@pytest.mark.slow
+def test_the_wait_for_a_quota_does_not_hide_keys_that_a_node_serves_too_late(run_store):
+    assert find_failure(run_store("register/quota/late-at-one"), READS).nodes == (VICTIM,)
+    assert READS not in {each.topic for each in run_store("register/quota/none").unmet}
+
+
+@pytest.mark.slow
+def test_a_node_that_hangs_on_old_keys_gets_no_more_time(run_store):
+    assert find_failure(run_store("register/any/hangs-at-one"), READS).nodes == (VICTIM,)
+
+
+@pytest.mark.slow
+def test_slower_reads_do_not_hide_old_keys_that_accept_updates_too_late(run_store):
+    for name in ("register/any/late-old-keys", "register/any/late-old-keys+sluggish"):
+        outcome = run_store(name)
+        assert find_failure(outcome, OLD_KEY).evidence.key in {each.key for each in outcome.taken["late-old-keys"]}
+
+
+@pytest.mark.slow
+def test_a_run_warns_if_it_has_updated_the_old_keys_too_late(run_store):
+    # Where reads may lag, no old key is updated before all keys have been read.
+    outcome = run_store("set/any/late-old-keys+sluggish")
+    assert LATE_UPDATES in outcome.unmet, outcome
+
+
+@pytest.mark.slow
+def test_the_backlog_of_the_audits_own_reads_does_not_fail_a_node(run_store):
+    outcome = run_store("register/any/queued")
+    assert outcome.run.verdict == "valid", outcome
+
+
+@pytest.mark.slow
+def test_a_run_warns_if_the_sample_could_not_be_read_by_the_deadline(run_store):
+    outcome = run_store("register/any/drowsy+sluggish")
+    assert outcome.run.verdict == "valid", outcome
+    assert any(each.topic == READS and each.nodes == NODES and each.problem for each in outcome.unmet), outcome
+
+
+@pytest.mark.slow
+def test_timeouts_at_followers_do_not_explain_a_lost_lock(run_store):
+    options = "fault=restart moment_s=0 work_s=3 rate=25 concurrency=9 seed=48"
+    outcome = run_store(f"lock/rate-limit+followers-hang/oldest-lost {options}")
+    assert outcome.run.verdict == "invalid", outcome
+    end_ns = outcome.workload_end_ns
+    old = {each.key for each in outcome.run.history if each.status == "ok" and each.call_time < end_ns}
+    in_doubt = {each.key for each in outcome.run.history if each.status == "info" and each.call_time > end_ns}
+    assert len(old & in_doubt) <= len(old) / 4
 
 
 # -- replicas that no longer work
@@ -224,6 +318,7 @@ def test_a_replica_that_is_still_catching_up_is_unknown(run_store, workload):
     # Any update of an eventual register may win, so its history does not show which replica is behind.
     assert blamed == (set(NODES) if workload == "eventual-register" else {VICTIM})
     assert not any(word in outcome.run.reason for word in ("lost", "missing"))
+    assert any(each.problem in find_check(outcome).reason for each in list_failures(outcome, "unknown"))
 
 
 @pytest.mark.parametrize("workload", sweep(["set", "eventual-register", "counter"], few=0))
