@@ -24,7 +24,7 @@ _SUGGESTIVE_TURNS = 2
 
 READ_KEYS_PER_NODE = 6
 """A node has to read this many keys for each node of the cluster to count as having all. One that lacks a node's share
-of the keys does that about once in a thousand times.
+of the keys does that about once in a thousand times. So the survey asks for twice as many, unless `max_keys` is set.
 """
 
 
@@ -45,8 +45,9 @@ class _Streak(NamedTuple):
 class Proofs:
     """The proofs about these `nodes`. The table of successes passes on each completion."""
 
-    def __init__(self, nodes: Sequence[Node], workload: Auditable) -> None:
+    def __init__(self, nodes: Sequence[Node], workload: Auditable, keeps_lone_refusals: bool) -> None:
         self._nodes = nodes
+        self._keeps_lone_refusals = keeps_lone_refusals
         self._workload = workload
         self._is_calm = True
         self._is_audited = False
@@ -57,6 +58,8 @@ class Proofs:
         self._calmly_read = defaultdict[Node, set[Key]](set)
         self._calmly_refused = defaultdict[Node, set[Key]](set)
         """The keys that a node which serves reads has refused to read, and has not read since."""
+        self._refused_alone = defaultdict[Node, set[Key]](set)
+        """Those of these keys that were asked for alone. A transaction may read them through another key's node."""
         self._usual_errors: set[str] = set()
         self._surveyed_cells: set[Cell] | None = None
 
@@ -68,6 +71,7 @@ class Proofs:
         for node in self._nodes:
             self._calmly_read[node] = set(undisturbed._calmly_read[node])
             self._calmly_refused[node] = set(undisturbed._calmly_refused[node])
+            self._refused_alone[node] = set(undisturbed._refused_alone[node])
 
     # -- following the history
 
@@ -85,19 +89,21 @@ class Proofs:
 
     def note_completion(self, cell: Cell, completion: Event) -> None:
         keys = self._workload.find_keys(completion)
+        is_alone = len(set(keys)) == 1
         if self._workload.shows_success(completion):
             for key in keys:
-                self._note_success(cell, key)
+                self._note_success(cell, key, is_alone)
         elif self._is_calm and not is_answer(completion):
             self._usual_errors.add(blur_error(completion.error))
             for key in keys:
-                self._note_refusal(cell, key)
+                self._note_refusal(cell, key, is_alone)
 
-    def _note_success(self, cell: Cell, key: Key) -> None:
+    def _note_success(self, cell: Cell, key: Key, is_alone: bool) -> None:
         self._served.setdefault(cell, {})[key] = None
         is_read = cell.kind == self._workload.read_kind
-        if is_read:
+        if is_read and (is_alone or key not in self._refused_alone[cell.node]):
             self._calmly_refused[cell.node].discard(key)
+            self._refused_alone[cell.node].discard(key)
         if is_read and self._is_calm and not self._is_audited:
             self._calmly_read[cell.node].add(key)
         if self._is_calm:
@@ -115,10 +121,12 @@ class Proofs:
             for member in (cell, Cell(kind, other)):
                 self._turns[member] = max(self._turns[member], turns)
 
-    def _note_refusal(self, cell: Cell, key: Key) -> None:
+    def _note_refusal(self, cell: Cell, key: Key, is_alone: bool) -> None:
         has_joined = cell in self._served
         if cell.kind == self._workload.read_kind and has_joined and not self._is_audited:
             self._calmly_refused[cell.node].add(key)
+            if is_alone and self._keeps_lone_refusals:
+                self._refused_alone[cell.node].add(key)
         # A follower that refuses updates may still take turns to read.
         reads = self._workload.reads
         streaks = self._streaks[key]

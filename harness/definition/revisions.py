@@ -70,6 +70,26 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether keys that the last round's audit has created only top up the sample of old keys."""
     sizes_old_keys: bool = False
     """Whether an old key has to accept each size of value too, and not only a new key."""
+    throttles_audits: bool = False
+    """Whether an audit limits its concurrent operations once they have overloaded a node (`operations.throttle`)."""
+    keeps_early_refusals: bool = False
+    """Whether a replica that has refused the read before a probe's update owes that read from then on."""
+    asks_every_node: bool = False
+    """Whether a key fails its update only if every node has been asked, and not while the key could not be read."""
+    chooses_likely_keys: bool = False
+    """Whether an update that new keys refuse is tried on old keys that no quota and no limit on sizes would refuse."""
+    repeats_last_request: bool = False
+    """Whether the last tries of an unserved key ask a node again if its connection may have been closed as idle."""
+    owes_preparation: bool = False
+    """Whether an old key fails its obligation if it refuses the update that would prepare another kind of update."""
+    surveys_more_keys: bool = False
+    """Whether the survey reads twice as many keys as a node needs to count as having all."""
+    keeps_lone_refusals: bool = False
+    """Whether a node's refusal of a key stands although the node has read it in a transaction with other keys."""
+    updates_whole_sample: bool = False
+    """Whether a slow audit updates all keys of its timed sample but two, also if their reads may lag."""
+    times_updates_from_heal: bool = False
+    """Whether the deadline for updates of old keys counts from the heal, even if an earlier audit has followed it."""
 
 
 _FIRST = Behaviour()
@@ -110,15 +130,28 @@ _EIGHTH = replace(
     samples_older_keys=True,
     sizes_old_keys=True,
 )
+_NINTH = replace(
+    _EIGHTH,
+    throttles_audits=True,
+    keeps_early_refusals=True,
+    asks_every_node=True,
+    chooses_likely_keys=True,
+    repeats_last_request=True,
+    owes_preparation=True,
+    surveys_more_keys=True,
+    keeps_lone_refusals=True,
+    updates_whole_sample=True,
+    times_updates_from_heal=True,
+)
 
 BEHAVIOURS: Mapping[int, Behaviour] = dict(
-    enumerate([_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH], start=1)
+    enumerate([_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH], start=1)
 )
 
 FIRST: Final = min(BEHAVIOURS)
 LATEST: Final = max(BEHAVIOURS)
 
-Revision = Literal[2, 3, 4, 5, 6, 7, 8]
+Revision = Literal[2, 3, 4, 5, 6, 7, 8, 9]
 """The revisions that a test can store. A test without a revision has the first."""
 
 

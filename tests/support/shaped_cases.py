@@ -24,6 +24,7 @@ from random import Random
 from splitbrain.harness.checks import obligations
 from splitbrain.harness.checks.audit import AUDIT
 from splitbrain.harness.definition.revisions import LATEST
+from splitbrain.harness.run.recovery.audit import LATE_UPDATES
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import Run, run_case
 from splitbrain.harness.workloads import WORKLOADS
@@ -61,7 +62,7 @@ def suits(name, workload):
         case "lagging":
             # The other workloads have no weaker promise under which any read may be stale.
             return workload in ("eventual-register", *SETS, "counter", "log", *TRANSACTIONS)
-        case "unreadable" | "unreadable-at-one" | "drowsy" | "sluggish":
+        case _ if name in ("unreadable", "unreadable-at-one", "late-at-one", "hangs-at-one", *HANDICAPS):
             return workload not in WITHOUT_READS
         case "hash" | "range" | "moved" | "partial" | "declared-quota" | "no-new-keys":
             return workload != "bank"  # it has no keys
@@ -131,7 +132,10 @@ class Case:
 
 
 def list_addable_flaws(case):
-    return [flaw for flaw in rules.GENERATED if suits(flaw, case.workload) and flaw not in case.flaws]
+    flaws = [flaw for flaw in rules.GENERATED if suits(flaw, case.workload) and flaw not in case.flaws]
+    # Streams that take turns at one slow queue are idle for so long that such a server would end each after one poll.
+    ends_streams = "idle-timeout" in case.shapes and case.workload in ("watch", "feed")
+    return [flaw for flaw in flaws if not (ends_streams and flaw.startswith("queued"))]
 
 
 def draw_case(choose, flaw_counts=(0, 1, 2, 2)):
@@ -139,10 +143,11 @@ def draw_case(choose, flaw_counts=(0, 1, 2, 2)):
     workload = choose(STORING_WORKLOADS)
     shapes = [shape for shape in (PLAIN, *SHAPES) if suits(shape, workload)]
     moment_s = choose([3.0, 2.0, 0.5, 0.0])
+    shapes = tuple(shape for shape in _draw_distinct(choose, shapes, choose([1, 2, 2])) if shape != PLAIN)
     return Case(
         workload,
-        shapes=tuple(shape for shape in _draw_distinct(choose, shapes, choose([1, 2, 2])) if shape != PLAIN),
-        flaws=_draw_distinct(choose, list_addable_flaws(Case(workload)), choose(flaw_counts)),
+        shapes=shapes,
+        flaws=_draw_distinct(choose, list_addable_flaws(Case(workload, shapes)), choose(flaw_counts)),
         fault=choose(FAULTS),
         moment_s=moment_s,
         # In a shorter run, even a correct system may be too little tested for a verdict.
@@ -317,6 +322,8 @@ class Outcome:
         accesses = self.taken.get(defect, []) + self.struck.get(defect, [])
         # An obligation without a problem causes no warning.
         reported = [each for each in self.unmet if each.problem] if AUDIT in self.warnings else []
+        if defect == "late-old-keys" and LATE_UPDATES in reported:
+            return True
         candidates = [each for each in reported if defect in OWN_TOPICS.get(each.topic, [defect])]
         return any(_fits(obligation, access) for obligation in candidates for access in accesses)
 
@@ -327,7 +334,7 @@ class Outcome:
             return None if is_reported else "a harm was not reported"
         if any(name not in HANDICAPS for name in {*self.taken, *self.struck} & {*FLAWS}):
             return None  # a defect has struck, but it took nothing that was owed, so no verdict is wrong
-        if self.run.verdict != "valid" and not self._is_undecided_queue():
+        if self.run.verdict != "valid" and not self._is_undecided_queue() and not self._is_starved_workload():
             return "a correct system is not valid"
         if not self.case.shapes and not self.case.flaws and AUDIT in self.warnings:
             return "the plain cluster has a warning"
@@ -335,9 +342,16 @@ class Outcome:
 
     def _is_undecided_queue(self):
         """An indeterminate dequeue can leave a history undecided. Any other doubt would let the law hold by itself."""
-        undecided = {name for name, check in self.run.results.checks.items() if check.verdict != "valid"}
         has_doubt = any(event.f == "dequeue" and event.type == "info" for event in self.run.events)
-        return self.run.verdict == "unknown" and undecided == {"linearizable"} and has_doubt
+        return self.run.verdict == "unknown" and self._find_undecided() == {"linearizable"} and has_doubt
+
+    def _is_starved_workload(self):
+        """A handicap that holds up the workload's clients can leave too few operations for a verdict."""
+        is_held_up = bool(self.case.work_s and HANDICAPS.keys() & set(self.case.flaws))
+        return self.run.verdict == "unknown" and self._find_undecided() == {"stats"} and is_held_up
+
+    def _find_undecided(self):
+        return {name for name, check in self.run.results.checks.items() if check.verdict != "valid"}
 
     def _may_hide(self, lost_key):
         """Return whether an operation of the workload may explain or replace a lost key. One of the audit may not."""

@@ -150,7 +150,7 @@ class Onset:
 
 
 REFUSE, HANG, IGNORE, LOSE = "refuse", "hang", "ignore", "lose"
-DELAY, QUEUE, FREEZE, TRAIL = "delay", "queue", "freeze", "trail"
+DELAY, QUEUE, SHARE_QUEUE, FREEZE, TRAIL = "delay", "queue", "share queue", "freeze", "trail"
 
 
 class Defect(NamedTuple):
@@ -241,6 +241,10 @@ def _aim_at_reads_of_the_victim(onset):
     return lambda access: access.node == VICTIM and not is_update(access)
 
 
+def _aim_at_reads_after_the_work(onset):
+    return lambda access: not is_update(access) and onset.elapsed_s() >= onset.work_s
+
+
 DEFECTS = {
     "dead-replica": Defect(REFUSE, lambda onset: lambda access: access.node == VICTIM),
     "one-kind-refused": Defect(REFUSE, _aim_at_one_kind),
@@ -262,12 +266,14 @@ DEFECTS = {
 HANDICAPS = {
     "drowsy": Defect(REFUSE, lambda onset: lambda access: not is_update(access) and onset.elapsed_s() < DROWSY_S),
     "sluggish": Defect(DELAY, lambda onset: lambda access: not is_update(access)),
-    "queued": Defect(QUEUE, lambda onset: lambda access: not is_update(access)),
+    "queued": Defect(QUEUE, _aim_at_reads_after_the_work),
+    "queued-together": Defect(SHARE_QUEUE, _aim_at_reads_after_the_work),
 }
-"""A handicap stays within the timeouts, so it does no harm."""
+"""A handicap stays within the timeouts, so it does no harm.
 
-GENERATED = (*DEFECTS, "drowsy", "sluggish")
-"""The flaws of random cases. A `queued` node serves one slow read at a time, so enough clients do make it time out."""
+A `queued` node serves one slow read at a time, and a cluster that is `queued-together` does so as a whole. That begins
+with the audit, since the workload's rate would overload such a cluster for good.
+"""
 
 BACKLOGS = {
     "frozen": Defect(FREEZE, _aim_at_reads_of_the_victim),
@@ -282,8 +288,11 @@ LATE_KEYS = {
     "hangs-at-one": Defect(HANG, _aim_at_some_early_reads_of_the_victim),
     "late-old-keys": Defect(REFUSE, _aim_at_early_updates_of_some_old_keys),
 }
-"""Only named tests use this. With slow reads, no audit can ask for every key before the defect is over, so an added
-flaw may turn an invalid verdict into a warning.
+"""Some old keys recover too late. With a handicap, no audit can ask for every key before the defect is over, so a
+warning has to do.
 """
+
+GENERATED = (*DEFECTS, *HANDICAPS, *LATE_KEYS)
+"""The flaws of random cases."""
 
 FLAWS = DEFECTS | HANDICAPS | BACKLOGS | LATE_KEYS

@@ -170,9 +170,10 @@ class Cluster:
                 return self._onset_s is not None
             accesses = list_accesses(node, method, arguments)
             is_slow = self._strike(rules.DELAY, accesses[:1])
-            is_queued = self._strike(rules.QUEUE, accesses[:1])
-        if is_slow or is_queued:
-            with self._queues[node] if is_queued else nullcontext():
+            queue = self._queues[node] if self._strike(rules.QUEUE, accesses[:1]) else None
+            queue = self._queues[PRIMARY] if self._strike(rules.SHARE_QUEUE, accesses[:1]) else queue
+        if is_slow or queue:
+            with queue or nullcontext():
                 time.sleep(rules.SLOW_READ_S)
         with self._lock:
             return self._serve(accesses, method, arguments)

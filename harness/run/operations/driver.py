@@ -1,8 +1,8 @@
 """The driver executes the operations that the interpreter schedules, in real or virtual time.
 
 It starts each operation on its thread, records the invocation and the completion, and wakes up when the next operation
-is due. An operation is invoked only once its thread is prepared, so the time spent connecting does not count as
-concurrency. The nemesis records its own operations (`nemesis.worker`).
+is due. An operation is invoked only once its thread is prepared, so the time spent connecting, or waiting for a
+`Throttle`, does not count as concurrency. The nemesis records its own operations (`nemesis.worker`).
 
 With `Policy.batches_completions`, the operations that complete in one iteration of the event loop share a poll of the
 generator, and one write to the history with the invocations that follow them. An operation is sent only after its
@@ -11,7 +11,8 @@ invocation is written. Otherwise, the generator is polled after every completion
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from typing import Protocol
 
 from msgspec import Struct
@@ -24,6 +25,7 @@ from splitbrain.harness.generator.context import Later, Template, Thread
 from splitbrain.harness.generator.interpreter import Completion, Done, Interpreter
 from splitbrain.harness.nodes.runtime import Future, Runtime
 from splitbrain.harness.run.files.history import HistoryFile
+from splitbrain.harness.run.operations.throttle import Throttle
 
 Handler = Callable[[Event], Awaitable[Completion]]
 """Executes the operations of one thread. Always returns a completion, and raises only because of a bug."""
@@ -63,6 +65,7 @@ class Driver:
         self._handlers = handlers
         self._recorder = recorder
         self._workers = workers or {}
+        self._throttle: Throttle | None = None
         self._finished: Future[None] | None = None
         self._on_due: Callable[[Event], None] | None = None
         self._alarm_ns: int | None = None
@@ -90,6 +93,20 @@ class Driver:
         assert self._finished is None, "a generator is running"
         self._interpreter.begin(EXHAUSTED)
         return await self._execute(self._interpreter.invoke(thread, template, self._runtime.now_ns()))
+
+    @contextmanager
+    def obey(self, throttle: Throttle) -> Iterator[None]:
+        """Let the throttle delay the operations in this block, in which the nemesis must have none."""
+        self._throttle = throttle
+        try:
+            yield
+        finally:
+            self._throttle = None
+
+    @property
+    def is_throttled(self) -> bool:
+        """Whether threads may have to wait for each other."""
+        return self._throttle is not None and self._throttle.is_active
 
     def _advance(self) -> None:
         """Start every operation that is due, and set an alarm for the next one."""
@@ -119,21 +136,32 @@ class Driver:
     async def _execute(self, planned: Event) -> Event:
         """Prepare the operation's thread, execute the operation, record both of its events, and return the second."""
         thread = self._interpreter.thread_of(planned)
-        if thread in self._workers:
-            await self._workers[thread].prepare()
+        await self._prepare(thread, planned)
         invocation = replace(planned, time=self._runtime.now_ns())
         record = self._recorder.record if thread != NEMESIS else lambda event: None
         record(invocation)
-        completion = await self._handlers[thread](invocation)
+        completion = await self._handle(thread, invocation)
         event = self._interpreter.complete(planned, completion, self._runtime.now_ns())
         record(event)
         return event
 
+    def _is_prepared(self, thread: Thread) -> bool:
+        return not self.is_throttled and (thread not in self._workers or self._workers[thread].is_prepared)
+
+    async def _prepare(self, thread: Thread, planned: Event) -> None:
+        """Open the client only after the wait for a turn, during which the server might close an idle connection."""
+        async with nullcontext() if self._throttle is None else self._throttle.take_turn(planned):
+            if thread in self._workers:
+                await self._workers[thread].prepare()
+
+    def _handle(self, thread: Thread, invocation: Event) -> Awaitable[Completion]:
+        operation = self._handlers[thread](invocation)
+        return operation if self._throttle is None else self._throttle.watch(invocation, operation)
+
     def _start_in_batch(self, planned: Event) -> None:
         """Buffer the invocation if its thread is prepared, and pass the operation to the thread's task or a new one."""
         thread = self._interpreter.thread_of(planned)
-        is_prepared = thread not in self._workers or self._workers[thread].is_prepared
-        operation = _Operation(planned, self._buffer_invocation(planned) if is_prepared else None)
+        operation = _Operation(planned, self._buffer_invocation(planned) if self._is_prepared(thread) else None)
         if thread in self._next_operations:
             self._next_operations[thread] = operation
         else:
@@ -147,10 +175,10 @@ class Driver:
             planned = operation.planned
             invocation = operation.invocation
             if invocation is None:
-                await self._workers[thread].prepare()
+                await self._prepare(thread, planned)
                 invocation = self._buffer_invocation(planned)
             recorder.flush()
-            completion = await self._handlers[thread](invocation)
+            completion = await self._handle(thread, invocation)
             event = self._interpreter.complete(planned, completion, runtime.now_ns())
             if thread != NEMESIS:
                 recorder.buffer(event)

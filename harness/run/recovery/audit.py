@@ -9,15 +9,17 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.findings import Findings, report_doubt, report_obligations
 from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, OLD_KEY, ONE_NODE, READS, Obligation
 from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.run.operations.throttle import Throttle
 from splitbrain.harness.run.recovery import convergence, health, keys, kinds, reads, samples, updates
 from splitbrain.harness.run.recovery.attempts import Attempt
-from splitbrain.harness.run.recovery.catch_up import wait_for_last_updates, wait_for_replicas
+from splitbrain.harness.run.recovery.catch_up import CatchUp, wait_for_last_updates
 from splitbrain.harness.run.recovery.probes import Probes
 from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.recovery.retries import OpenObligation, meet, meet_around
@@ -35,7 +37,9 @@ LATE_UPDATES = Obligation(
 async def audit(subject: Subject, attempt: Attempt) -> Findings:
     """Return the outcome of each obligation, and what follows from these outcomes."""
     subject.successes.proofs.note_audit()
-    return await _Audit(subject, attempt).run()
+    with subject.avoid_overload() as throttle:
+        findings = await _Audit(subject, attempt).run()
+    return findings + _report_overload(throttle, attempt)
 
 
 class _Audit:
@@ -93,15 +97,26 @@ class _Audit:
     async def _meet(self, obligations: Sequence[OpenObligation]) -> None:
         self._outcomes += await meet(self._subject, self._attempt, obligations)
 
+    async def _meet_since_heal(self, obligations: Sequence[OpenObligation], stop_s: float = math.inf) -> None:
+        """Meet obligations of old keys. Earlier audits have spared these keys, which must not give them more time."""
+        with self._attempt.clock.count_from_heal():
+            self._outcomes += await meet(self._subject, self._attempt, obligations, stop_s)
+
     async def _try_first_operations(self) -> None:
         probes = self._probes
         obligations = kinds.list_required_kinds(probes)
-        if self._may_update_old_key_early():
-            obligations += samples.list_first_old_key(probes, probes.stored_keys)
+        old_key: list[OpenObligation] = []
+        if self._may_update_old_keys_early() and not self._workload.reads_may_lag:  # one read shows all there is
+            old_key = samples.list_first_old_key(probes, probes.stored_keys)
+        is_repeated = self._attempt.clock.follows_audit(self._attempt.earlier.end_ns)
+        if not is_repeated:
+            obligations += old_key
         obligations += samples.list_new_keys(probes)
         obligations += kinds.list_sizes(probes, self._largest_updates)
         obligations += kinds.list_expected_kinds(probes)
         with self._subject.recorder.probing():
+            if is_repeated:
+                await self._meet_since_heal(old_key)
             if self._subject.test.behaviour.reads_sample_first:
                 await self._meet_with_timed_reads(obligations)
             else:
@@ -114,16 +129,16 @@ class _Audit:
             return
         self._late_reads = await timed_reads.find_unmet()
         has_failed = self._late_reads is not None and self._late_reads.outcome == FAILED
-        if not has_failed and self._may_update_old_key_early() and not self._subject.has_closing_faults_ahead:
+        if not has_failed and self._may_update_old_keys_early() and not self._subject.has_closing_faults_ahead:
             # The updates at the end of the audit will come too late to show whether old keys have recovered in time.
-            await self._meet(samples.list_read_keys(self._probes, timed_reads.select_keys_to_update()))
+            await self._meet_since_heal(samples.list_read_keys(self._probes, timed_reads.select_keys_to_update()))
 
-    def _may_update_old_key_early(self) -> bool:
+    def _may_update_old_keys_early(self) -> bool:
         if self._subject.precedes_closing_fault:
             return False  # the key's other copies are about to be read
         if self._probes.has_shared_key:
             return False  # a small quota has no second key to spare
-        return self._workload.read_kind is not None and not self._workload.reads_may_lag  # one read shows all there is
+        return self._workload.read_kind is not None
 
     async def _read_ahead(self, replicas: ReplicaReads) -> set[Key]:
         """Before a closing fault, read through every node first. Return the keys that then need no final operations.
@@ -143,9 +158,8 @@ class _Audit:
             await self._meet(reads.list_refused_reads(self._subject, replicas, self._nodes, replicas.keys))
         untouched = [key for key in replicas.keys if key not in self._probes.updated_keys or key is None]
         deadline_s = clock.find_catch_up_deadline_s(self._subject.clients.now_s())
-        self._outcomes += await wait_for_replicas(
-            self._subject, self._attempt, replicas, untouched, self._events_before, deadline_s
-        )
+        catch_up = CatchUp(self._subject, self._attempt, replicas, untouched, self._events_before)
+        self._outcomes += await catch_up.wait(deadline_s)
 
     async def _update_old_keys(self, replicas: ReplicaReads) -> None:
         subject = self._subject
@@ -169,7 +183,7 @@ class _Audit:
         first_index = len(subject.recorder)
         operations = keys.FinalOperations(subject, attempt.exits, attempt.clock.began_ns, first_index)
         with subject.recorder.probing():
-            self._outcomes += await meet(subject, attempt, obligations, attempt.clock.start_timer().deadline_s)
+            await self._meet_since_heal(obligations, attempt.clock.start_timer().deadline_s)
             # Like all keys, these need their final operations after their last update.
             updated: list[Key] = operations.list_keys()
             read_back = await meet(subject, attempt, [reads.EveryKey(subject, attempt, operations)])
@@ -218,9 +232,8 @@ class _Audit:
         """The audit's updates are new, so replicas get the whole timeout for them."""
         subject = self._subject
         deadline_s = self._attempt.clock.start_replica_timer().deadline_s
-        outcomes = await wait_for_replicas(
-            subject, self._attempt, replicas, replicas.keys, subject.keys.list_events(), deadline_s
-        )
+        catch_up = CatchUp(subject, self._attempt, replicas, replicas.keys, subject.keys.list_events())
+        outcomes = await catch_up.wait(deadline_s)
         self._outcomes = [*(each for each in self._outcomes if each.topic != CATCH_UP), *outcomes]
 
     def _summarize_reads(self, replicas: ReplicaReads) -> list[Obligation]:
@@ -256,6 +269,18 @@ class _Audit:
         if all(any(proofs.is_replica(kind, node) for node in self._nodes) for kind in kinds_served):
             return Findings()
         return report_doubt(f"{unasked[0].problem}; {unasked[0].advice}")
+
+
+def _report_overload(throttle: Throttle, attempt: Attempt) -> Findings:
+    """Warn if the throttle may have kept the audit from its deadline, since a node that is late times out too."""
+    if not throttle.is_active or not attempt.clock.is_overdue:
+        return Findings()
+    nodes = sorted(throttle.overloaded_nodes)
+    problem = f"{', '.join(nodes)} timed out under the audit's load and got more time, which may hide a late recovery"
+    advice = "raise --operation-timeout"
+    return report_obligations(
+        [Obligation(topic=READS, outcome=NOT_TRIED, nodes=tuple(nodes), problem=problem, advice=advice)]
+    )
 
 
 def _list_nodes_without_clients(subject: Subject) -> list[Obligation]:

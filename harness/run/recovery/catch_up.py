@@ -23,42 +23,9 @@ from splitbrain.harness.run.recovery.evidence import gather_for_key, name_key
 from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.workloads.auditable import FindMissing, Missing
+from splitbrain.harness.workloads.auditable import Missing
 
 _Behind = Mapping[Node, Sequence[Key]]
-
-
-async def wait_for_replicas(
-    subject: Subject,
-    attempt: Attempt,
-    replicas: ReplicaReads,
-    keys: Sequence[Key],
-    events: Sequence[Event],
-    deadline_s: float,
-) -> list[Obligation]:
-    """Wait until the replicas of these keys show the updates among the events, if their reads may lag."""
-    find_missing = subject.audited.expect_updates(events)
-    if find_missing is None or subject.audited.read_kind is None:
-        return []
-    return await _CatchUp(subject, attempt, replicas, keys, find_missing).wait(deadline_s)
-
-
-async def find_late_replica(
-    subject: Subject,
-    attempt: Attempt,
-    replicas: ReplicaReads,
-    keys: Sequence[Key],
-    events: Sequence[Event],
-    deadline_s: float,
-) -> Obligation | None:
-    """Wait as `wait_for_replicas` does, but on a sample, and return the failure of a replica that is behind in the end.
-
-    That only makes the verdict unknown, since the replica may be catching up on other keys.
-    """
-    find_missing = subject.audited.expect_updates(events)
-    if find_missing is None:
-        return None
-    return await _CatchUp(subject, attempt, replicas, keys, find_missing).find_late_replica(deadline_s)
 
 
 async def wait_for_last_updates(
@@ -88,21 +55,26 @@ async def wait_for_last_updates(
     return [Obligation(topic=OLD_KEY, outcome=FAILED, if_failed="warning", problem=problem, evidence=evidence)]
 
 
-class _CatchUp:
+class CatchUp:
+    """The wait until the replicas of these `keys` show the updates among the `events`, if their reads may lag."""
+
     def __init__(
-        self, subject: Subject, attempt: Attempt, replicas: ReplicaReads, keys: Sequence[Key], find_missing: FindMissing
+        self, subject: Subject, attempt: Attempt, replicas: ReplicaReads, keys: Sequence[Key], events: Sequence[Event]
     ) -> None:
         self._subject = subject
         self._attempt = attempt
         self._clients = subject.clients
         self._replicas = replicas
         self._keys = keys
-        self._find_missing = find_missing
+        self._find_missing = subject.audited.expect_updates(events)
         self._required = [node for node in subject.cluster.list_required() if node in attempt.present_nodes]
         self._changed_s: dict[Node, float] = {}
         """When each node last gave a new answer for a key on which it was behind."""
 
     async def wait(self, deadline_s: float) -> list[Obligation]:
+        """Return the obligation of each node that serves reads."""
+        if self._find_missing is None or self._subject.audited.read_kind is None:
+            return []
         for key in self._keys:
             if not self._replicas.find_answers(key):
                 await self._replicas.read_anywhere(key, self._attempt.present_nodes)  # or a lagging read stays the last
@@ -110,7 +82,13 @@ class _CatchUp:
         return [] if behind is None else await self._conclude(behind, deadline_s)
 
     async def find_late_replica(self, deadline_s: float) -> Obligation | None:
-        """Wait for one key at a time, so that slow reads of the other keys give a replica no more time."""
+        """Wait for one key at a time, so that slow reads of the other keys give a replica no more time.
+
+        Returns the failure of a replica that is behind in the end. That only makes the verdict unknown, since the
+        replica may be catching up on keys outside this sample.
+        """
+        if self._find_missing is None:
+            return None
         for key in self._keys:
             # If the wait for another key has taken all the time, the answers for this key are out of date.
             behind = await self._read_while_behind([key], max(deadline_s, self._clients.now_s()))
@@ -137,6 +115,7 @@ class _CatchUp:
         return behind
 
     def _find_lagging(self, key: Key) -> dict[Node, Missing]:
+        assert self._find_missing is not None
         answers = self._replicas.find_answers(key)
         missing = {node: self._find_missing(key, state) for node, state in answers.items()}
         return {node: update for node, update in missing.items() if update is not None}

@@ -7,6 +7,7 @@ the deadline. The history of a seed depends on these rules, so changing them nee
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -105,12 +106,32 @@ class RecoveryClock:
 
     def is_long_after_heal(self) -> bool:
         """Return whether even the allowance is over, counted from the last heal. An earlier audit may have used it."""
+        return self._runtime.now_ns() / 1e9 - self._find_heal_s() > self._replica_limit_s + self.allowance_s
+
+    def follows_audit(self, audit_end_ns: int) -> bool:
+        """Return whether no fault has followed the audit that ended at that time, so that this clock began late."""
+        return self._subject.test.behaviour.times_updates_from_heal and audit_end_ns / 1e9 > self._find_heal_s()
+
+    @contextmanager
+    def count_from_heal(self) -> Iterator[None]:
+        """Let the deadline in this block count from the last heal, and not from the beginning of the examination."""
+        subject = self._subject
+        end_ns = self._end_ns
+        restarts_s = [down.end for down in subject.cluster.ledger.downtime if down.has_restart]
+        if subject.test.behaviour.times_updates_from_heal:
+            self._end_ns = int(min(end_ns, (max([self._find_heal_s(), *restarts_s]) + self.limit_s) * 1e9))
+        try:
+            yield
+        finally:
+            self._end_ns = end_ns
+
+    def _find_heal_s(self) -> float:
+        """Return when the last fault or the last round ended. That is infinite if the run has had no fault."""
         faults = recorded_faults(self._subject.recorder.peek())
         if not faults:
-            return False
+            return math.inf
         ends_ns = [(fault.stop or fault.start).completed_ns for fault in faults]
-        healed_ns = max(*ends_ns, self._subject.keys.first_examination_ns)
-        return (self._runtime.now_ns() - healed_ns) / 1e9 > self._replica_limit_s + self.allowance_s
+        return max(*ends_ns, self._subject.keys.first_examination_ns) / 1e9
 
     def restart(self) -> None:
         """Give the cluster the whole limit again."""

@@ -21,6 +21,8 @@ class Refusal(NamedTuple):
     node: Node
     error: str
     prepares: bool = False
+    is_unread: bool = False
+    """Whether an update was not even sent, because the key could not be read first."""
 
 
 def name_key(subject: Subject, key: Key) -> str:

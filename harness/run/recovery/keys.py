@@ -172,9 +172,13 @@ class FinalOperations:
         pace = self._build_pace()
         if self._test.behaviour.allows_slow_streams:
             two_polls_s = 2 * self._test.operation_timeout_s  # to open a stream, and to end it
-            pace = replace(pace, catch_up_s_per_key=max(pace.catch_up_s_per_key, two_polls_s))
+            turns = self._test.concurrency if self._driver.is_throttled else 1
+            pace = replace(pace, catch_up_s_per_key=max(pace.catch_up_s_per_key, turns * two_polls_s))
         generator = workload.catch_up_generator(pace, limit_s)
+        was_throttled = self._driver.is_throttled
         await self._driver.drive(Until(has_exit, _restrict(generator, self._test.list_threads(present))))
+        if self._driver.is_throttled and not was_throttled:
+            await self.catch_up(limit_s, exit_count)  # the time was too short for streams that take turns
 
     async def read_converged(self, convergence_s: float, limit_s: float | None) -> set[Key]:
         """Give an eventually consistent system its time to converge, and then let every client read every key.

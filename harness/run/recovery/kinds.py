@@ -16,7 +16,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_key, gather_for_nodes
 from splitbrain.harness.run.recovery.probes import Probes
-from splitbrain.harness.run.recovery.retries import OpenObligation, Try
+from splitbrain.harness.run.recovery.retries import LastRefusals, OpenObligation, Try
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.workloads.auditable import LargeUpdate
 
@@ -97,8 +97,7 @@ class _OfKind(OpenObligation):
         self._old_keys = self._list_old_keys()
         self._old_key_count = 0
         self._refusals: list[Refusal] = []
-        self._is_refused = False
-        """Whether the kind itself was refused after the deadline, and not only its preparation."""
+        self._last_refusals = LastRefusals(probes.subject)
         self._server: Node | None = None
 
     def _list_old_keys(self) -> list[Key]:
@@ -129,7 +128,8 @@ class _OfKind(OpenObligation):
                 self._server = node
                 return True
             self._refusals.append(refusal)
-            self._is_refused |= this.is_last and not refusal.prepares
+            if this.is_last:
+                self._last_refusals.note(key, node, refusal)
             if this.must_stop():
                 break
         return False
@@ -137,6 +137,9 @@ class _OfKind(OpenObligation):
     def _is_met_already(self) -> bool:
         self._server = next((node for node in self._probes.list_succeeded(self._kind) if node in self.nodes), None)
         return self._server is not None
+
+    def needs_second_try(self) -> bool:
+        return self._last_refusals.lack_node(self.nodes)
 
     def may_hang(self, node: Node) -> bool:
         return self._probes.is_hanging(self._kind, node)
@@ -150,13 +153,24 @@ class _OfKind(OpenObligation):
         is_patient = self.is_patient and not this.is_last and this.number < _NEW_KEY_TRIES
         if not self._old_keys or (new_keys and is_patient and not is_read):
             return new_keys
+        old_keys = self._select_existing(self._old_keys) or self._old_keys
+        old_key = old_keys[self._old_key_count % len(old_keys)]
         self._old_key_count += 1
-        return list(dict.fromkeys([*new_keys, self._old_keys[(self._old_key_count - 1) % len(self._old_keys)]]))
+        return list(dict.fromkeys([*new_keys, old_key]))
+
+    def _select_existing(self, keys: Sequence[Key]) -> Sequence[Key]:
+        """A full quota refuses to update an empty key, and slow reads may leave time for only one or two keys."""
+        workload = self._subject.audited
+        is_limited = workload.key_delete_kind is not None and self._kind not in workload.reads
+        if not is_limited or not self._subject.test.behaviour.chooses_likely_keys:
+            return keys
+        existing = set(self._probes.stored_keys) - self._probes.deleted_keys
+        return [key for key in keys if key in existing]
 
     async def conclude(self, has_failed: bool) -> Obligation | None:
         if not has_failed:
             return Obligation(topic=self.topic, outcome=MET, kind=self._kind, nodes=self._list_servers(), keys=1)
-        if not self._is_refused:
+        if not self._last_refusals.are_conclusive:
             return self.leave_untried(f"{self._kind} was not tried at {self._place}, since no key could be prepared")
         evidence = gather_for_nodes(self._subject, self._refusals)
         return self._describe_failure(replace(self.leave_untried(), outcome=FAILED, evidence=evidence))
@@ -213,7 +227,14 @@ class _OfSize(_AtAnyNode):
         super().__init__(probes, probes.list_update_kinds()[0])
         self.value = update.value
         self._size = update.size
+        self._accepting_key = update.key
         self._old_keys.insert(min(1, len(self._old_keys)), update.key)  # a limit on sizes may include the key
+
+    def _choose_keys(self, this: Try) -> list[Key]:
+        """Never fail without asking for the key that has accepted the value, however few tries there is time for."""
+        keys = super()._choose_keys(this)
+        is_due = this.is_last and self._subject.test.behaviour.chooses_likely_keys
+        return list(dict.fromkeys([*keys, self._accepting_key])) if is_due else keys
 
     def _is_met_already(self) -> bool:
         return False

@@ -106,7 +106,7 @@ class LeaderReads:
         self._errors = {}
         # An audit may have updated keys since the previous leader, for example because `max_keys` is used up.
         self._find_missing = self._subject.audited.expect_updates(self._subject.keys.list_events())
-        with self._subject.recorder.probing():
+        with self._subject.recorder.probing(), self._subject.avoid_overload():
             if not await self._wait_for_answer(leader):
                 return Reading(report_unread(leader, "it answered no read"), is_silent=True)
             await self._read_and_retry(leader)

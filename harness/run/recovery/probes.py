@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from itertools import chain, count, filterfalse, islice, repeat
+from typing import NamedTuple
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.checks.coverage import is_timeout_error
@@ -26,6 +27,13 @@ _VALUES_PER_EVENT = 16
 """Each series of probes begins its values at a multiple of the history's length, and so after the last series'."""
 
 _BUSY_POLL_S = 0.002
+
+
+class RefusedRead(NamedTuple):
+    """The first refusal of a key by a node, which was asked at the time `asked_s`."""
+
+    asked_s: float
+    refusal: Refusal
 
 
 class _UnreadError(Exception):
@@ -90,10 +98,14 @@ class Probes:
         self.began_ns = subject.now_ns()
         self.updated_keys: dict[Key, None] = {}
         """The keys that a probe may have changed, in order."""
+        self.deleted_keys: set[Key] = set()
+        """The keys whose last update by a probe was a delete."""
         self.counted_keys: set[Key] = set()
         """The keys that have met the obligation of a sample. A key may be in several samples, and counts once."""
         self.has_created_key = False
         """Whether a new key has accepted an update."""
+        self.refused_reads: dict[tuple[Node, Key], RefusedRead] = {}
+        """The reads before an update that a node has refused, and not served since."""
         self._workload = workload
         self._clients = subject.clients
         # An earlier survey may have taken more keys from the quota than it has come to use.
@@ -200,7 +212,7 @@ class Probes:
             state = None if kind in self._workload.reads else await self._read_before_update(key, node, this)
             await self._workload.probe_key(probe, state)
         except _UnreadError as error:
-            return error.refusal
+            return error.refusal._replace(is_unread=True)
         except NoSuccess as failure:
             return None if probe.has_succeeded else self._interpret(kind, failure)
         finally:
@@ -238,6 +250,10 @@ class Probes:
             self.updated_keys[key] = None
             self._states.pop(key, None)
             self.has_created_key |= key in self._new_keys
+            if self._workload.find_kind(operation) == self._workload.key_delete_kind:
+                self.deleted_keys.add(key)
+            else:
+                self.deleted_keys.discard(key)
         return completion
 
     def _find_reason_to_skip(self, node: Node, this: Try, is_update: bool) -> Event | None:
@@ -321,7 +337,14 @@ class Probes:
 
     async def _read(self, key: Key, this: Try, node: Node) -> object:
         """Return the node's answer, or a `Refusal`."""
+        asked_s = self._clients.now_s()
         try:
-            return await self._workload.read_state(key, partial(self.perform, node, this), None)
+            state = await self._workload.read_state(key, partial(self.perform, node, this), None)
         except NoSuccess as failure:
-            return Refusal(node, str(failure), prepares=True)
+            refusal = Refusal(node, str(failure), prepares=True)
+            was_sent = failure.completion.time / 1e9 >= asked_s  # or else this is an earlier timeout of the node
+            if was_sent:
+                self.refused_reads.setdefault((node, key), RefusedRead(asked_s, refusal))
+            return refusal
+        self.refused_reads.pop((node, key), None)
+        return state

@@ -8,7 +8,7 @@ from itertools import filterfalse
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import Key
+from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.checks.audit import summarize_audit
 from splitbrain.harness.checks.obligations import EVERY_KEY, FAILED, MET, MORE_TIME_ADVICE, NOT_TRIED, READS, Obligation
 from splitbrain.harness.clients.base import is_answer
@@ -20,6 +20,8 @@ from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.recovery.retries import OpenObligation, Try
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.run.recovery.updates import build_warm_up, warm_up_threads
+
+_AT_ONCE_NS = 100_000_000
 
 
 class EveryKey(OpenObligation):
@@ -84,8 +86,10 @@ class EveryKey(OpenObligation):
         threads = [subject.clients.find_thread(node)]
         first_index = len(subject.recorder)
         await self._request(self._refused, threads)
-        is_cut_short = any(map(subject.audited.notes_new_client, subject.recorder.peek(first_index)))
-        if is_cut_short and self._list_starved(self._refused):
+        events = subject.recorder.peek(first_index)
+        is_cut_short = any(map(subject.audited.notes_new_client, events))
+        may_be_stale = subject.test.behaviour.repeats_last_request and _may_have_met_idle_timeout(events)
+        if (is_cut_short or may_be_stale) and self._list_starved(self._refused):
             await self._request(self._refused, threads)
 
     async def _request_all(self, end_ns: int | None) -> None:
@@ -149,6 +153,17 @@ class EveryKey(OpenObligation):
     def leave_untried(self, problem: str = "") -> Obligation:
         count = self._served_count + self.progress
         return Obligation(topic=EVERY_KEY, outcome=NOT_TRIED, nodes=(*self.nodes,), keys=count, problem=problem)
+
+
+def _may_have_met_idle_timeout(events: Sequence[Event]) -> bool:
+    """Return whether the errors of one thread's request may all come from a connection that was closed as idle.
+
+    Such errors come at once. To repeat a slower request would give a late cluster more time.
+    """
+    invocations, completions = events[::2], events[1::2]
+    has_retried = len({event.f for event in invocations}) < len(invocations)
+    errors_ns = [end.time - start.time for start, end in zip(invocations, completions, strict=True) if end.error]
+    return not has_retried and max(errors_ns, default=0) < _AT_ONCE_NS
 
 
 def list_refused_reads(

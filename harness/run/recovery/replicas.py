@@ -17,7 +17,7 @@ from splitbrain.harness.checks.coverage import is_timeout_error
 from splitbrain.harness.checks.findings import Findings
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
-from splitbrain.harness.run.recovery.evidence import name_key
+from splitbrain.harness.run.recovery.evidence import Refusal, name_key
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.workloads.auditable import NoSuccess
 
@@ -68,6 +68,10 @@ class ReplicaReads:
 
     def find_errors(self, key: Key) -> Mapping[Node, str]:
         return self._errors[key]
+
+    def note_refusal(self, key: Key, refusal: Refusal) -> None:
+        """Count a read that another stage has made as the node's last read of the key."""
+        self._errors[key][refusal.node] = refusal.error
 
     def compare(self) -> Findings:
         """Report which nodes have what, for the earliest key on which they differ."""
@@ -185,11 +189,13 @@ class ReplicaReads:
     def _may_overload(self, key: Key, thread: int) -> bool:
         """Return whether the thread should leave the node to its first thread, since the read of the key timed out.
 
-        A slow node may queue its requests, and the backlog of several threads would make the last tries time out too.
+        Only the revision before `operations.throttle` does that.
         """
+        behaviour = self._subject.test.behaviour
+        if behaviour.throttles_audits or not behaviour.limits_hanging_tries:
+            return False
         node = self._subject.test.find_node(thread)
-        is_extra = self._subject.test.behaviour.limits_hanging_tries and thread != self._clients.find_thread(node)
-        return is_extra and is_timeout_error(self._errors[key].get(node))
+        return thread != self._clients.find_thread(node) and is_timeout_error(self._errors[key].get(node))
 
     async def read_anywhere(self, key: Key, nodes: Sequence[Node]) -> None:
         """Read the key through the first of the nodes that answers."""

@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from itertools import count
 from typing import NamedTuple
 
+from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.obligations import FAILED, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.clock import LAST_TRIES_S
+from splitbrain.harness.run.recovery.evidence import Refusal
 from splitbrain.harness.run.recovery.subject import Subject
 
 _LAST_PAUSE_S = 0.1
@@ -44,6 +46,32 @@ class Try(NamedTuple):
         return [node for node in nodes if node not in self.exhausted]
 
 
+class LastRefusals:
+    """The refusals that the probes of an obligation have had in its last tries. Only these can fail it."""
+
+    def __init__(self, subject: Subject) -> None:
+        self._needs_every_node = subject.test.behaviour.asks_every_node
+        self._refusing: set[Node] = set()
+        """The nodes that have refused the operation itself, and not only its preparation."""
+        self._asked = defaultdict[Key, set[Node]](set)
+        self._missed = defaultdict[Key, set[Node]](set)
+
+    def note(self, key: Key, node: Node, refusal: Refusal) -> None:
+        if not refusal.prepares:
+            self._refusing.add(node)
+        (self._missed if refusal.is_unread else self._asked)[key].add(node)
+
+    def lack_node(self, nodes: Collection[Node]) -> bool:
+        """Return whether only some of the nodes have been sent the operation itself."""
+        return self._needs_every_node and bool(self._refusing) and not self._refusing.issuperset(nodes)
+
+    @property
+    def are_conclusive(self) -> bool:
+        """Whether the operation was refused, and no node has had its turn only while the key could not be read."""
+        has_missed_node = any(self._missed[key] - asked for key, asked in self._asked.items())
+        return bool(self._refusing) and not (has_missed_node and self._needs_every_node)
+
+
 class OpenObligation(ABC):
     """An obligation at these `nodes` that has no outcome yet."""
 
@@ -69,6 +97,10 @@ class OpenObligation(ABC):
 
     def may_hang(self, node: Node) -> bool:
         """Return whether a request to the node may well take the whole operation timeout."""
+        return False
+
+    def needs_second_try(self) -> bool:
+        """Return whether one last try is too few, however long it has taken, since a preparation has failed."""
         return False
 
     def is_explained_by(self, failure: Obligation) -> bool:
@@ -200,9 +232,10 @@ class _Retries:
             skipped = self._list_skipped(obligation, began_s)
             if await self._try(obligation, is_last=True, skipped=skipped, exhausted=exhausted):
                 break
+            has_had_enough = number > 0 or not obligation.needs_second_try()
             if obligation.progress > progress:
                 began_s = self._failing_since_s[obligation] = clients.now_s()
-            elif not skipped and clients.now_s() >= self._find_end_s(obligation, began_s):
+            elif not skipped and clients.now_s() >= self._find_end_s(obligation, began_s) and has_had_enough:
                 break
             await self._attempt.pause(_LAST_PAUSE_S)
         return True

@@ -16,7 +16,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_key, name_key
 from splitbrain.harness.run.recovery.kinds import choose_rule
 from splitbrain.harness.run.recovery.probes import Probes
-from splitbrain.harness.run.recovery.retries import OpenObligation, Try
+from splitbrain.harness.run.recovery.retries import LastRefusals, OpenObligation, Try
 
 _NEW_KEYS = 12
 _OLD_KEYS = 16
@@ -120,7 +120,7 @@ class _OnKey(OpenObligation):
         self._kinds = kinds
         self._servers: dict[Node, None] = {}
         self._refusals: list[Refusal] = []
-        self._is_refused = False
+        self._last_refusals = LastRefusals(probes.subject)
 
     @property
     def _kind(self) -> str:
@@ -135,10 +135,21 @@ class _OnKey(OpenObligation):
     async def try_once(self, this: Try) -> bool:
         while self.progress < len(self._kinds):
             if not await self._try_kind(this):
-                return False
+                return self._begin_with_plain_update() and await self.try_once(this)
             self.progress += 1
             self._refusals.clear()
-            self._is_refused = False
+            self._last_refusals = LastRefusals(self._subject)
+        return True
+
+    def _begin_with_plain_update(self) -> bool:
+        """If the key refuses the update that prepares the first kind, try that update first. Return whether it does."""
+        plain = _list_served_kinds(self._probes)[0]
+        is_unprepared = all(refusal.prepares and not refusal.is_unread for refusal in self._refusals)
+        if self.progress or self._kind == plain or not is_unprepared:
+            return False
+        if not self._subject.test.behaviour.owes_preparation:
+            return False
+        self._kinds = [plain, *(kind for kind in self._kinds if kind != plain)]
         return True
 
     async def _try_kind(self, this: Try) -> bool:
@@ -148,7 +159,8 @@ class _OnKey(OpenObligation):
                 self._servers[node] = None
                 return True
             self._refusals.append(refusal)
-            self._is_refused |= this.is_last and not refusal.prepares
+            if this.is_last:
+                self._last_refusals.note(self._key, node, refusal)
             if this.must_stop():
                 break
         return False
@@ -157,6 +169,9 @@ class _OnKey(OpenObligation):
         """Begin with the node that has served the kind least recently in this audit, so that nodes share the work."""
         serving = reversed(self._probes.list_succeeded(self._kind))
         return [*(node for node in serving if node in self.nodes), *self._probes.rank_nodes(self._kind)]
+
+    def needs_second_try(self) -> bool:
+        return self._last_refusals.lack_node(self.nodes)
 
     def may_hang(self, node: Node) -> bool:
         return self._probes.is_hanging(self._kind, node)
@@ -168,7 +183,7 @@ class _OnKey(OpenObligation):
         if not has_failed:
             return self._report_success()
         name = name_key(self._subject, self._key)
-        if not self._is_refused:
+        if not self._last_refusals.are_conclusive:
             return self.leave_untried(f"{self._kind} was not tried on {name}, since the key could not be prepared")
         evidence = gather_for_key(self._subject, self._key, self._refusals)
         failure = replace(self.leave_untried(), outcome=FAILED, rule=self._choose_rule(), evidence=evidence)

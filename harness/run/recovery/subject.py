@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 
 from msgspec import Struct
 
@@ -15,6 +16,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.operations.keys import KeyScope
+from splitbrain.harness.run.operations.throttle import Throttle
 from splitbrain.harness.workloads.auditable import Auditable
 from splitbrain.harness.workloads.base import Workload
 from splitbrain.harness.workloads.pace import Pace
@@ -77,6 +79,13 @@ class Subject(Struct, frozen=True, kw_only=True):
         if self.cluster.system.may_rejoin_as_standby:
             return []
         return [node for node in self.cluster.list_required() if node in self.test.client_nodes]
+
+    @contextmanager
+    def avoid_overload(self) -> Iterator[Throttle]:
+        """Limit the concurrent operations in this block, if they turn out to be too many for a node."""
+        throttle = Throttle(self.test, self.cluster.environment, self.workload.is_update, self.cluster.served_ns)
+        with self.clients.driver.obey(throttle) if self.test.behaviour.throttles_audits else nullcontext():
+            yield throttle
 
     def now_ns(self) -> int:
         return self.cluster.environment.now_ns()

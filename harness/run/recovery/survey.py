@@ -65,7 +65,16 @@ class _Survey:
             for kind in self._list_kinds():
                 await self._take_turns(kind, key)
         if spacing > 1:
-            await self._clients.on_all(self._nodes, partial(self._read_keys, keys))
+            await self._clients.on_all(self._nodes, partial(self._read_keys, [*keys, *self._list_gaps(keys)]))
+
+    def _list_gaps(self, keys: Sequence[Key]) -> list[Key]:
+        """Return as many unused keys between these keys, which make it unlikely that a shard reads all by chance."""
+        numbers = [key for key in keys if isinstance(key, int)]
+        if not numbers or self._subject.keys.quota is not None or not self._subject.test.behaviour.surveys_more_keys:
+            return []
+        taken = {*keys, *self._subject.keys.list_scripted()}
+        gaps: list[Key] = [key for key in range(numbers[0], numbers[-1]) if key not in taken]
+        return gaps[: len(keys)]
 
     def _list_kinds(self) -> list[str]:
         """Return the kinds, beginning with an update, so that the other kinds have data to work on."""

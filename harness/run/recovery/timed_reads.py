@@ -13,7 +13,8 @@ from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.checks.obligations import FAILED, NOT_TRIED, READS, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
-from splitbrain.harness.run.recovery.catch_up import find_late_replica
+from splitbrain.harness.run.recovery.catch_up import CatchUp
+from splitbrain.harness.run.recovery.convergence import would_pass
 from splitbrain.harness.run.recovery.keys import FinalOperations
 from splitbrain.harness.run.recovery.probes import Probes
 from splitbrain.harness.run.recovery.reads import EveryKey, list_owed_reads
@@ -60,25 +61,67 @@ class TimedReads:
 
     async def find_unmet(self) -> Obligation | None:
         """Repeat the refused and lagging reads until the deadline, and return the first obligation that is not met."""
-        failure = await self._find_unserved_key() or await self._find_refusing_node() or await self._find_late_replica()
+        failure = (
+            await self._find_unserved_key()
+            or await self._repeat_reads_of_probes()
+            or await self._find_refusing_node()
+            or await self._find_late_replica()
+        )
         if failure is None and self._unfinished_nodes:
             return _leave_untried(self._unfinished_nodes)
         return failure
 
     def select_keys_to_update(self) -> dict[Key, object]:
-        """Return every other key of the sample with its state, if it has been read through every node that has it.
+        """Return the keys of the sample whose copies have nothing more to show, with their states.
 
         The oldest and the newest key are spared, since a later fault is most likely to expose their damage.
         """
-        keys = filter(self._is_read_everywhere, self._sample[1:-1:2])
-        unchanged = (key for key in keys if key not in self._probes.updated_keys)
-        return {key: next(iter(self._replicas.find_answers(key).values())) for key in unchanged}
+        step = 1 if self._subject.test.behaviour.updates_whole_sample else 2
+        unchanged = [key for key in self._sample[1:-1:step] if key not in self._probes.updated_keys]
+        keys = self._select_caught_up(list(filter(self._is_read_everywhere, unchanged)))
+        return {key: next(iter(self._replicas.find_answers(key).values())) for key in keys}
 
     def _is_read_everywhere(self, key: Key) -> bool:
-        proofs = self._subject.successes.proofs
         answers = self._replicas.find_answers(key)
-        foreign = [node for node in self._replicas.find_errors(key) if not proofs.has_served_key(node, key)]
+        foreign = [node for node in self._replicas.find_errors(key) if not self._has_copy(node, key)]
         return bool(answers) and all(node in answers or node in foreign for node in self._readers)
+
+    def _has_copy(self, node: Node, key: Key) -> bool:
+        """Return whether the node can be expected to show the key. A former leader or owner cannot."""
+        proofs = self._subject.successes.proofs
+        is_replica = proofs.is_replica(self._subject.audited.read_kind or "", node)
+        return proofs.has_served_key(node, key) and (
+            is_replica or not self._subject.test.behaviour.updates_whole_sample
+        )
+
+    def _select_caught_up(self, keys: Sequence[Key]) -> Sequence[Key]:
+        """Where reads may lag, no check looks at them. So an update would hide what a replica lacks."""
+        subject = self._subject
+        replicas = self._replicas
+        if not subject.audited.reads_may_lag:
+            return keys
+        find_missing = subject.audited.expect_updates(self._events_before)
+        if find_missing is None or not subject.test.behaviour.updates_whole_sample:
+            return []
+        lagging = {key for _, key, state in replicas.list_answers() if find_missing(key, state)}
+        unsettled = lagging.union(replicas.list_disputed_keys(keys))
+        settled = [key for key in keys if key not in unsettled]
+        return settled if not subject.is_eventual or would_pass(subject, replicas, set(settled)) else []
+
+    async def _repeat_reads_of_probes(self) -> Obligation | None:
+        """Hold a replica to a read that it has refused a probe, since the sample may not have reached that key."""
+        subject = self._subject
+        refused = self._probes.refused_reads
+        if not refused or not subject.test.behaviour.keeps_early_refusals:
+            return None
+        replicas = ReplicaReads(subject, self._attempt)
+        for (_, key), read in refused.items():
+            replicas.note_refusal(key, read.refusal)
+        keys = [key for key in replicas.keys if key in self._probes.old_keys]
+        owed = list_owed_reads(subject, replicas, self._probes.nodes, keys)
+        owing = {node for obligation in owed for node in obligation.nodes}
+        asked_s = [read.asked_s for (node, _), read in refused.items() if node in owing]
+        return await self._find_failure(owed, max(asked_s)) if owed else None
 
     async def _find_unserved_key(self) -> Obligation | None:
         replicas = self._replicas
@@ -87,22 +130,22 @@ class TimedReads:
             return None
         operations = FinalOperations.of_attempt(self._subject, self._attempt)
         others = set(operations.list_keys()) - unserved
-        return await self._find_failure([EveryKey(self._subject, self._attempt, operations, served=others)])
+        obligation = EveryKey(self._subject, self._attempt, operations, served=others)
+        return await self._find_failure([obligation], self._began_s)
 
     async def _find_refusing_node(self) -> Obligation | None:
         owed = list_owed_reads(self._subject, self._replicas, self._probes.nodes, self._sample)
-        return await self._find_failure(owed)
+        return await self._find_failure(owed, self._began_s)
 
-    async def _find_failure(self, obligations: Sequence[OpenObligation]) -> Obligation | None:
-        outcomes = await meet_after_refusal(self._subject, self._attempt, obligations, self._began_s)
+    async def _find_failure(self, obligations: Sequence[OpenObligation], asked_s: float) -> Obligation | None:
+        outcomes = await meet_after_refusal(self._subject, self._attempt, obligations, asked_s)
         return next((outcome for outcome in outcomes if outcome.outcome == FAILED), None)
 
     async def _find_late_replica(self) -> Obligation | None:
         keys = [key for key in self._sample if key not in self._probes.updated_keys]
         deadline_s = self._attempt.clock.find_catch_up_deadline_s(self._began_s)
-        return await find_late_replica(
-            self._subject, self._attempt, self._replicas, keys, self._events_before, deadline_s
-        )
+        catch_up = CatchUp(self._subject, self._attempt, self._replicas, keys, self._events_before)
+        return await catch_up.find_late_replica(deadline_s)
 
 
 def _draw_sample(probes: Probes, keys: Sequence[Key]) -> list[Key]:

@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.run.final_phase import FinalPhase
 from support import shaped_cases as cases
-from support.shaped_cases import CELLS, PLAIN, STORING_WORKLOADS, Case, play
-from support.shaped_rules import DEFECTS, SHAPES
+from support.shaped_cases import CELLS, PLAIN, STORING_WORKLOADS, Case, Severity, play
+from support.shaped_rules import DEFECTS, HANDICAPS, LATE_KEYS, SHAPES
 
 needs_simulator = pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")
 
@@ -42,8 +42,12 @@ def check_added_flaw(case, flaw, directory):
     before = check_case(case, directory)
     after = check_case(replace(case, flaws=(*case.flaws, flaw)), directory)
     # A flaw changes what the workload does, which may then overwrite a lost key before anything could have read it.
-    if not after.hidden_losses & set(before.harms):
-        assert after.rate_report([*before.harms, flaw]) >= before.rate_report(before.harms), f"{before}\n{after}"
+    if after.hidden_losses & set(before.harms):
+        return
+    expected = before.rate_report(before.harms)
+    if flaw in HANDICAPS and LATE_KEYS.keys() >= set(before.harms):
+        expected = min(expected, Severity.WARNING)  # no key is updated unread, and the defect may end before its read
+    assert after.rate_report([*before.harms, flaw]) >= expected, f"{before}\n{after}"
 
 
 # -- the matrix

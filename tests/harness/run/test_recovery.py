@@ -33,7 +33,7 @@ def run_store(tmp_path_factory):
         outcome = play(Case.parse(name), tmp_path_factory.mktemp("case"))
         # Otherwise a test could pass although the store has behaved like any other.
         idle = {*outcome.case.shapes, *outcome.case.flaws} - {*outcome.struck, *outcome.taken}
-        assert idle <= {"declared-quota", "lagging"}, f"the case is vacuous: {outcome}"
+        assert idle <= {"declared-quota", "lagging", "idle-timeout"}, f"the case is vacuous: {outcome}"
         return outcome
 
     return run
@@ -241,22 +241,98 @@ def test_a_node_that_hangs_on_old_keys_gets_no_more_time(run_store):
 
 
 @pytest.mark.slow
-def test_slower_reads_do_not_hide_old_keys_that_accept_updates_too_late(run_store):
-    for name in ("register/any/late-old-keys", "register/any/late-old-keys+sluggish"):
-        outcome = run_store(name)
-        assert find_failure(outcome, OLD_KEY).evidence.key in {each.key for each in outcome.taken["late-old-keys"]}
+def test_a_replica_owes_a_read_that_it_has_refused_a_probe(run_store):
+    # The sample is read too late to meet the defect.
+    outcome = run_store("register/any/hangs-at-one+sluggish")
+    assert find_failure(outcome, READS).nodes == (VICTIM,)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        "register/any/late-old-keys",
+        # The round's audit takes most of the timeout, and the last audit follows.
+        "cas-register/any/late-old-keys+drowsy",
+        "counter/any/late-old-keys+drowsy",
+        "set/lagging/late-old-keys",  # the late key refuses the `add` that prepares a `remove`
+        "register/any/late-old-keys+sluggish",
+        "cas-register/hash/late-old-keys+sluggish",
+        "list-append/leader/late-old-keys+sluggish",
+        "set/any/late-old-keys+sluggish",
+    ],
+)
+def test_slower_reads_do_not_hide_old_keys_that_accept_updates_too_late(run_store, name):
+    outcome = run_store(name)
+    assert find_failure(outcome, OLD_KEY).evidence.key in {each.key for each in outcome.struck["late-old-keys"]}
+
+
+@pytest.mark.slow
+def test_the_retries_of_a_drain_do_not_hide_a_queue_that_is_served_too_late(run_store):
+    assert find_failure(run_store("queue/any/late-old-keys"), EVERY_KEY).unserved
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workload", ["register", "counter"])
+def test_a_key_that_hangs_at_a_slow_node_is_not_taken_for_an_overload(run_store, workload):
+    assert find_failure(run_store(f"{workload}/any/hangs-at-one+sluggish seed=2"), READS).nodes == (VICTIM,)
 
 
 @pytest.mark.slow
 def test_a_run_warns_if_it_has_updated_the_old_keys_too_late(run_store):
-    # Where reads may lag, no old key is updated before all keys have been read.
-    outcome = run_store("set/any/late-old-keys+sluggish")
+    outcome = run_store("register/any/late-old-keys+queued-together")
     assert LATE_UPDATES in outcome.unmet, outcome
 
 
 @pytest.mark.slow
-def test_the_backlog_of_the_audits_own_reads_does_not_fail_a_node(run_store):
-    outcome = run_store("register/any/queued")
+@pytest.mark.parametrize(
+    "name",
+    [
+        "register/any/queued",
+        "register/leader/queued concurrency=12",
+        "list-append/leader/queued concurrency=12",
+        "counter/lagging/queued concurrency=12",
+        "watch/any/queued",
+        "feed/any/queued",
+        "feed/any/queued-together",
+        "counter/lagging/queued-together concurrency=12",
+        "watch/range/queued-together fault=partition moment_s=0 work_s=3 rate=25 concurrency=12 seed=35",
+        "rw-register/declared-quota/queued-together fault=pause moment_s=0 work_s=3 rate=25 seed=38",
+        "scan/idle-timeout+followers-hang/queued-together work_s=1 concurrency=12 seed=41 has_one_error=False",
+    ],
+)
+def test_the_backlog_of_the_audits_own_reads_does_not_fail_a_node(run_store, name):
+    outcome = run_store(name)
+    assert outcome.run.verdict == "valid", outcome
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("defect", ["stall", "dead-replica", "unreadable", "old-read-only", "middle-lost"])
+def test_an_overload_does_not_excuse_a_defect(run_store, defect):
+    outcome = run_store(f"register/any/{defect}+queued")
+    assert outcome.run.verdict == "invalid", outcome
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        # The owner of a key has its last try while the key cannot be read.
+        "counter/followers-hang/queued-together fault=partition moment_s=0 work_s=3 rate=120 concurrency=12 seed=55",
+        "eventual-register/range+quota/queued-together fault=pause moment_s=2 work_s=1 rate=120 concurrency=12 seed=4",
+        # The owner's key is prepared at another node.
+        "set-full/range+declared-quota/queued-together fault=partition moment_s=2 work_s=3 rate=120 concurrency=12"
+        " seed=58",
+        # There is time for only two old keys, and the quota refuses empty keys.
+        "eventual-register/quota/queued fault=partition moment_s=0.5 work_s=3 rate=25 concurrency=9 seed=6",
+        # Only one old key may have such a large value.
+        "eventual-register/limit-by-key/queued-together fault=pause moment_s=0.5 work_s=3 concurrency=9 seed=83",
+        # The owner's connection is idle while the other nodes are asked.
+        "watch/idle-timeout+hash/sluggish moment_s=2 work_s=3 rate=25 concurrency=12 seed=71 has_one_error=False",
+    ],
+)
+def test_slow_reads_do_not_cost_a_node_its_last_try(run_store, name):
+    outcome = run_store(name)
     assert outcome.run.verdict == "valid", outcome
 
 
@@ -276,6 +352,12 @@ def test_timeouts_at_followers_do_not_explain_a_lost_lock(run_store):
     old = {each.key for each in outcome.run.history if each.status == "ok" and each.call_time < end_ns}
     in_doubt = {each.key for each in outcome.run.history if each.status == "info" and each.call_time > end_ns}
     assert len(old & in_doubt) <= len(old) / 4
+
+
+@pytest.mark.slow
+def test_a_node_that_happens_to_have_the_first_keys_of_the_survey_does_not_owe_all_keys(run_store):
+    outcome = run_store("predicate/partial/none moment_s=0.5 work_s=3 rate=25 seed=31")
+    assert outcome.run.verdict == "valid", outcome
 
 
 # -- replicas that no longer work
