@@ -1,6 +1,6 @@
 """Keep the harness's own load from making a slow cluster time out.
 
-A node may serve one request at a time, and go on with a request that its client has given up. Concurrent clients then
+A node may serve one request at a time, and finish a request that its client has given up. Concurrent clients then
 build a backlog behind which every later operation times out, although each alone would be answered in time. If nodes
 forward requests to a leader, all nodes share that backlog.
 
@@ -22,6 +22,8 @@ from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nodes.runtime import Runtime
 
 _POLL_S = 0.02
+_DECAY = 0.9
+"""How much of an estimate of latency survives a quicker answer. Latencies vary, and the slow answers cause backlogs."""
 
 
 class _Request(NamedTuple):
@@ -48,7 +50,7 @@ class Throttle:
         self._drained_s = 0.0
         """When the abandoned operations should be done."""
         self._latencies_s: dict[_Request, float] = {}
-        """How long the latest answer has taken."""
+        """How long the slower of the recent answers have taken."""
         self._timed_out: set[_Request] = set()
         """The requests whose latest operation has timed out."""
         self._running: dict[Process, _Request] = {}
@@ -84,7 +86,7 @@ class Throttle:
             self._note_timeout(request, others)
             self._timed_out.add(request)
         elif completion.type == "ok" or latency_s > self._estimate_s(request):  # a quick error may skip the queue
-            self._latencies_s[request] = latency_s
+            self._latencies_s[request] = max(latency_s, _DECAY * self._latencies_s.get(request, 0))
             self._timed_out.discard(request)
             self._answering.add(request.node)
         return completion
@@ -95,6 +97,8 @@ class Throttle:
                 self._peaks[process] = list(self._running.values())
 
     def _note_timeout(self, request: _Request, others: Sequence[_Request]) -> None:
+        if self.is_active and request.node in self._answering and self._count_rivals(request, others):
+            self._latencies_s[request] = self._test.operation_timeout_s  # the estimate has allowed too much load
         is_explained = not self._fits(request, others)
         if is_explained or not self.is_active:  # until then, any timeout may come from a backlog
             self._drained_s = max(self._drained_s, self._now_s()) + self._estimate_s(request)
@@ -111,15 +115,21 @@ class Throttle:
         return self._now_s() >= self._drained_s and self._fits(request, [*self._running.values(), *earlier])
 
     def _fits(self, request: _Request, others: Sequence[_Request]) -> bool:
-        """Return whether the request would be answered in time behind those of the others that are about as slow."""
-        latency_s = self._estimate_s(request)
-        rivals = sum(self._estimate_s(other) >= latency_s / 2 for other in others)
-        return not rivals or (rivals + 1) * latency_s <= self._test.operation_timeout_s
+        """Return whether the request would be answered in time if it had to wait for the others."""
+        rivals = self._count_rivals(request, others)
+        return not rivals or (rivals + 1) * self._estimate_s(request) <= self._test.operation_timeout_s
+
+    def _count_rivals(self, request: _Request, others: Sequence[_Request]) -> int:
+        """Count the others that are at least half as slow. Quicker requests add little to the wait."""
+        least_s = self._estimate_s(request) / 2
+        return sum(self._estimate_s(other) >= least_s for other in others)
 
     def _estimate_s(self, request: _Request) -> float:
-        """Return the latest latency of such a request. A node that has not answered yet counts as the slowest."""
-        alike_s = (latency_s for other, latency_s in self._latencies_s.items() if other.is_update == request.is_update)
-        return self._latencies_s.get(request) or max(alike_s, default=0)
+        """Return the latency of such a request. One that has had no answer yet counts as the slowest of its like."""
+        if request in self._latencies_s:
+            return self._latencies_s[request]
+        alike_s = [latency_s for other, latency_s in self._latencies_s.items() if other.is_update == request.is_update]
+        return max(alike_s or self._latencies_s.values(), default=0)
 
     def _describe(self, operation: Event) -> _Request:
         return _Request(self._test.find_node(operation.process), self._is_update(operation))
