@@ -156,11 +156,12 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str, evi
     """Return the violation for a healthy cluster that did not serve these keys in time."""
     names = ", ".join(map(str, keys[:_MAX_PRINTED_KEYS]))
     more = f" (and {len(keys) - _MAX_PRINTED_KEYS} more)" if len(keys) > _MAX_PRINTED_KEYS else ""
+    noun = "key" if len(keys) == 1 else "keys"
     rule = f"liveness keys were not served s after the last {last_event}"
     return _build_liveness_violation(
         rule,
         f"the cluster did not recover. {limit_s:g} s after the last {last_event} "
-        f"{_format_key_count(keys)} not served: {names}{more}{evidence}.",
+        f"{_format_key_count(keys)} not served: {noun} {names}{more}{evidence}.",
         keys,
         limit_s,
         legacy_rule=f"{rule} {without_details(names)}".strip(),

@@ -82,9 +82,9 @@ def test_fatal_lines_do_not_depend_on_the_wording(run):
 def test_the_deciding_check_and_its_hint_do_not_depend_on_the_wording(run, monkeypatch):
     monkeypatch.setattr(liveness, "_RECOVERY_HINT", "Be patient.")
     results = fail(run, examined, unserved=[7], is_first_start=True)
-    assert results["reason"].endswith("not served: 7. Be patient.")
+    assert results["reason"].endswith("not served: key 7. Be patient.")
     store(run, results | {"reason": results["checks"]["log-patterns"]["reason"]})
-    assert report_what_happened(run).endswith("not served: 7.")
+    assert report_what_happened(run).endswith("not served: key 7.")
 
 
 def test_the_facts_of_an_old_run_come_from_its_messages(run):
