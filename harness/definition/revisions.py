@@ -90,6 +90,10 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether a slow audit updates all keys of its timed sample but two, also if their reads may lag."""
     times_updates_from_heal: bool = False
     """Whether the deadline for updates of old keys counts from the heal, even if an earlier audit has followed it."""
+    continues_after_failure: bool = False
+    """Whether a run that has failed still does all that it can of its audit, so that no other failure is hidden."""
+    repeats_failed_faults: bool = False
+    """Whether a custom fault that had worked, and whose last call failed, is called again in the healed cluster."""
 
 
 _FIRST = Behaviour()
@@ -143,15 +147,16 @@ _NINTH = replace(
     updates_whole_sample=True,
     times_updates_from_heal=True,
 )
+_TENTH = replace(_NINTH, continues_after_failure=True, repeats_failed_faults=True)
 
 BEHAVIOURS: Mapping[int, Behaviour] = dict(
-    enumerate([_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH], start=1)
+    enumerate([_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH], start=1)
 )
 
 FIRST: Final = min(BEHAVIOURS)
 LATEST: Final = max(BEHAVIOURS)
 
-Revision = Literal[2, 3, 4, 5, 6, 7, 8, 9]
+Revision = Literal[2, 3, 4, 5, 6, 7, 8, 9, 10]
 """The revisions that a test can store. A test without a revision has the first."""
 
 
