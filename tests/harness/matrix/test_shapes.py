@@ -1,8 +1,9 @@
-"""Three laws of recovery hold for every shape of cluster, and for every workload that stores data.
+"""Four laws of recovery hold for every shape of cluster, and for every workload that stores data.
 
 1. A correct system is valid.
 2. A harmed system is invalid, or has a warning about that harm.
 3. Adding a defect never improves a verdict.
+4. If a defect fails the gate, it still does so together with another defect that a baseline accepts.
 
 `support.shaped_rules` has the shapes and the defects, and `support.shaped_cases` runs one case by hand. Whether a
 system was harmed is decided from what its server has logged, and never from the audit, which is under test.
@@ -48,6 +49,17 @@ def check_added_flaw(case, flaw, directory):
     if flaw in HANDICAPS and LATE_KEYS.keys() >= set(before.harms):
         expected = min(expected, Severity.WARNING)  # no key is updated unread, and the defect may end before its read
     assert after.rate_report([*before.harms, flaw]) >= expected, f"{before}\n{after}"
+
+
+def check_accepted_flaw(case, flaw, directory):
+    """Assert the fourth law for a baseline that accepts the failures of the case. Return the decision on both flaws."""
+    accepted = play(case, directory)
+    alone = play(replace(case, flaws=(flaw,)), directory)
+    both = play(replace(case, flaws=(*case.flaws, flaw)), directory)
+    decision = cases.apply_gate(both, accepted)
+    if cases.apply_gate(alone, accepted).verdict == "invalid" and flaw in both.harms:
+        assert not decision.passed, f"the gate has passed: {both}\nalthough this fails it: {alone}"
+    return decision
 
 
 # -- the matrix
@@ -127,6 +139,26 @@ def test_an_added_defect_does_not_improve_the_verdict_of_a_sample(tmp_path):
 @given(addition=draw_additions())
 def test_added_defects_improve_no_verdict(tmp_path_factory, addition):
     check_added_flaw(*addition, tmp_path_factory.mktemp("case"))
+
+
+# -- accepted failures
+
+
+@st.composite
+def draw_pairs_of_defects(draw):
+    case = replace(draw(draw_cases(flaw_counts=[0])), preload=draw(st.sampled_from([0, 0, 100])))
+    defects = [name for name in cases.list_addable_flaws(case) if name not in HANDICAPS]
+    accepted, other = draw(st.permutations(defects))[:2]
+    is_preload_possible = case.workload != "bank" and not {"quota", "declared-quota"} & set(case.shapes)
+    return replace(case, flaws=(accepted,), preload=case.preload if is_preload_possible else 0), other
+
+
+@needs_simulator
+@pytest.mark.slow
+@limit_examples(15)
+@given(pair=draw_pairs_of_defects())
+def test_an_accepted_failure_hides_no_other(tmp_path_factory, pair):
+    check_accepted_flaw(*pair, tmp_path_factory.mktemp("case"))
 
 
 # -- the audits between closing faults
