@@ -27,6 +27,8 @@ class Effect(Enum):
     """The gate is unknown, unless another run meets the request. The gap is listed in `requests`, as required."""
     RUN_UNKNOWN = auto()
     """The check that the topic names is unknown, unless it has found a violation. The gap is that check's reason."""
+    UNTRIED = auto()
+    """A failure is the cause of the gap, so the run is not fully checked. The gap is listed in `untried`."""
 
 
 class Gap(Struct, frozen=True):
@@ -71,6 +73,11 @@ def derive_skipped(gaps: Iterable[Gap]) -> dict[str, str]:
 def derive_omissions(gaps: Iterable[Gap]) -> dict[str, str]:
     """Return the advice for each topic that a single run may well omit."""
     return {gap.topic: gap.advice for gap in select_gaps(gaps, Effect.WARN_IF_ALL_RUNS)}
+
+
+def derive_untried(gaps: Iterable[Gap]) -> list[str]:
+    """Return what a failure has kept the run from checking."""
+    return [gap.message for gap in select_gaps(gaps, Effect.UNTRIED)]
 
 
 def derive_warnings(gaps: Iterable[Gap]) -> dict[str, str]:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.findings import add_findings
 from splitbrain.harness.checks.observations import RunObservations
@@ -14,12 +16,14 @@ from splitbrain.harness.gaps import Effect, Gap, select_gaps
 
 
 def apply_gaps(checks: Mapping[str, Check], gaps: Iterable[Gap]) -> dict[str, Check]:
-    """Return the checks, of which each that a gap leaves untested is unknown. A violation stays."""
+    """Return the checks, of which each that a gap leaves untested is unknown, or incomplete if it has failed."""
     # The latest gap is the most basic, since the teardown finds out whether the layers have worked at all.
     latest = {gap.topic: gap for gap in select_gaps(gaps, Effect.RUN_UNKNOWN)}
     amended = dict(checks)
     for name, gap in latest.items():
-        if name not in checks or checks[name].verdict is not Verdict.INVALID:
+        if name in checks and checks[name].verdict is Verdict.INVALID:
+            amended[name] = replace(checks[name], is_complete=False)
+        else:
             amended[name] = Check(Verdict.UNKNOWN, f"inconclusive: {gap}")
     return amended
 
@@ -50,7 +54,10 @@ def find_closing_gap(test: Test, observations: RunObservations, checks: Mapping[
     if test.scenario and rounds and all(played.problem for played in rounds) and observations.layer_failure is None:
         cause = f"no round carried out the whole scenario; in the last, {rounds[-1].problem}"
         return Gap(Effect.RUN_UNKNOWN, NEMESIS_CHECK, cause)
-    if seems_recovered and (unread := _describe_unread(observations)):
+    unread = _describe_unread(observations) if observations.after_healing else None
+    if unread and is_invalid:
+        return Gap(Effect.UNTRIED, RECOVERY, unread)
+    if unread and seems_recovered:
         return Gap(Effect.RUN_UNKNOWN, RECOVERY, unread)
     return None
 

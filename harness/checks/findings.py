@@ -11,10 +11,13 @@ from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.audit import AUDIT, Audit
 from splitbrain.harness.checks.obligations import (
     CATCH_UP,
+    FAILED,
     LEADER,
     MET,
     NOT_TRIED,
+    ONE_NODE,
     RESTART,
+    SIZE,
     Evidence,
     Obligation,
     combine_met,
@@ -116,6 +119,10 @@ class Findings(Struct, frozen=True, kw_only=True):
         return not self.failures and self.lag is None
 
     @property
+    def is_unhealthy(self) -> bool:
+        return any(isinstance(failure, Unhealthy) for failure in self.failures)
+
+    @property
     def unserved(self) -> Unserved:
         return next((failure for failure in self.failures if isinstance(failure, Unserved)), Unserved(()))
 
@@ -125,8 +132,11 @@ class Findings(Struct, frozen=True, kw_only=True):
 
     @property
     def main_failure(self) -> Unhealthy | FailedAudit | None:
-        """The first failure other than unserved keys, which it would explain."""
-        return next((failure for failure in self.failures if not isinstance(failure, Unserved)), None)
+        """The failure that explains the other failures, unless unserved keys do that."""
+        unhealthy = next((failure for failure in self.failures if isinstance(failure, Unhealthy)), None)
+        if unhealthy is not None or self.unserved_keys:
+            return unhealthy
+        return next((failure for failure in self.failures if isinstance(failure, FailedAudit)), None)
 
 
 def report_problem(problem: str | None) -> Findings:
@@ -148,16 +158,27 @@ def report_unconfirmed(message: str, advice: str = "") -> Findings:
     return Findings(gaps=(Gap(Effect.WARN, AUDIT, message, advice),))
 
 
+def report_untried(message: str) -> Findings:
+    """Return the findings of a stage that a failure has kept from doing all of its work."""
+    return Findings(gaps=(Gap(Effect.UNTRIED, RECOVERY, message),))
+
+
 def report_obligations(obligations: Sequence[Obligation]) -> Findings:
     """Return the obligations, together with the failures and the gaps that follow from their outcomes."""
     findings = sum(map(_derive_findings, obligations), Findings(obligations=tuple(obligations)))
-    # Keys that no node serves explain why a kind or a node has failed, and baselines know that signature.
-    unserved = tuple(failure for failure in findings.failures if isinstance(failure, Unserved))
-    return replace(findings, failures=unserved or findings.failures)
+    if not findings.unserved_keys:
+        return findings
+    # Keys that no node serves explain most other failures, and baselines know that signature.
+    served_kinds = {obligation.kind for obligation in obligations if obligation.outcome == MET}
+    independent = [each for each in obligations if each.topic in (ONE_NODE, SIZE) and each.kind in served_kinds]
+    unexplained = sum(map(_derive_findings, independent), Findings()).failures
+    return replace(findings, failures=(findings.unserved, *unexplained))
 
 
 def _derive_findings(obligation: Obligation) -> Findings:
     problem = obligation.problem
+    if obligation.is_blocked:
+        return report_untried(f"the audit could not try the obligation `{obligation.topic}`")
     if obligation.outcome == MET or (obligation.outcome == NOT_TRIED and not problem):
         return Findings()
     if obligation.outcome == NOT_TRIED or obligation.if_failed == "warning":
@@ -177,6 +198,7 @@ class Recovery(Struct, frozen=True, kw_only=True):
     """The result of one examination. A run keeps every such result, so that none can overwrite another."""
 
     findings: Findings = Findings()
+    began_ns: int = 0
     round_number: int = 1
     follows_rounds: bool = False
     """Whether all rounds were over, as in the look at every copy."""
@@ -222,11 +244,16 @@ def _merge_obligations(recoveries: Sequence[Recovery]) -> list[Obligation]:
     kept = [
         obligation
         for obligation in add_findings(earlier).obligations
-        if obligation.topic in (LEADER, RESTART) or (obligation.outcome != MET and obligation.problem)
+        if obligation.topic in (LEADER, RESTART) or _is_noteworthy(obligation)
     ]
     obligations = combine_met([*kept[-_MAX_EARLIER_OBLIGATIONS:], *last.findings.obligations])
     distinct = [each for index, each in enumerate(obligations) if each not in obligations[:index]]
     return [replace(obligation, unserved=obligation.unserved[:MAX_STORED_KEYS]) for obligation in distinct]
+
+
+def _is_noteworthy(obligation: Obligation) -> bool:
+    is_untried = obligation.outcome == NOT_TRIED and bool(obligation.problem or obligation.is_blocked)
+    return is_untried or obligation.outcome == FAILED
 
 
 def report_left_out(recoveries: Sequence[Recovery]) -> list[Gap]:

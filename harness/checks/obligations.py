@@ -63,6 +63,7 @@ class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     - `problem` says why the obligation was not met, unless another failure is the reason. `advice` says what to do.
     - `rule` goes into the signature of a failure, and must never change.
     - `unserved` has the keys on which `EVERY_KEY` has failed.
+    - `is_blocked` says that the obligation was not tried because of a failure that makes the run invalid.
     """
 
     topic: str
@@ -76,6 +77,7 @@ class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rule: str = ""
     evidence: Evidence | None = None
     unserved: Sequence[Key] = ()
+    is_blocked: bool = False
 
 
 def combine_met(obligations: Iterable[Obligation]) -> list[Obligation]:

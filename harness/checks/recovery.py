@@ -6,9 +6,9 @@ A check that could not be completed is `unknown`, never valid.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
-from splitbrain.checkers.history import Event
+from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.audit import describe_audit
 from splitbrain.harness.checks.coverage import advise_on_timeout, describe_last_error, find_last_error, is_timeout_error
@@ -22,6 +22,7 @@ from splitbrain.harness.checks.findings import (
 )
 from splitbrain.harness.checks.liveness import (
     DEAF_NODE_RULE,
+    Stall,
     add_advice,
     audit_violation,
     find_first_stall,
@@ -36,6 +37,7 @@ from splitbrain.harness.checks.liveness import (
 from splitbrain.harness.checks.obligations import Evidence, describe_evidence
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, CheckFailure, LivenessViolation, failed_check
+from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.ledger import RECOVERY, RUN_ENDS, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import list_closing_faults, recorded_faults
@@ -55,13 +57,16 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
         return Check(Verdict.UNKNOWN, obstacle)
 
     doubts = [excuse for excuse in observations.excuses if not excuse.is_certain and excuse.until != RUN_ENDS]
+    failed = []
     excused = []
     for time_ns, failure in _list_failures(test, observations, events):
         active = [doubt for doubt in doubts if doubt.overlaps(time_ns, time_ns)]
-        excuse = use_excuse(active, RECOVERY)
-        if excuse is None:
-            return failure
-        excused.append(Check(Verdict.UNKNOWN, f"recovery was not tested: {excuse.reason}", failure.reason))
+        if excuse := use_excuse(active, RECOVERY):
+            excused.append(Check(Verdict.UNKNOWN, f"recovery was not tested: {excuse.reason}", failure.reason))
+        else:
+            failed.append(failure)
+    if failed:
+        return failed_check([each for check in failed for each in check.failures], is_complete=not excused)
     if excused:
         return excused[0]
     if not observations.after_healing:
@@ -103,17 +108,46 @@ def _explain_untested(test: Test, observations: RunObservations, events: Sequenc
 
 
 def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> list[tuple[int, Check]]:
-    """Return each failure to serve with its time: the failures of all examinations, or else a stall."""
-    checks = [(each.findings.end_ns, describe_failure(test, each, events)) for each in observations.recoveries]
-    failures = [(time_ns, check) for time_ns, check in checks if check is not None]
-    if failures or not observations.after_healing or observations.stall_limit_s is None:
+    """Return each failure to serve with its time: the failures of the examinations, and then the stalls."""
+    failures = []
+    for recovery in observations.recoveries:
+        if check := describe_failure(test, recovery, events):
+            failures.append((recovery.findings.end_ns, check))
+        if recovery.findings.is_unhealthy:
+            break  # that explains whatever fails later
+    if not observations.after_healing or observations.stall_limit_s is None:
         return failures
 
     # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
     extra_timeout_s = max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
     stall_limit_s = observations.stall_limit_s + extra_timeout_s
-    stall = find_first_stall(events, WORKLOADS.find(test.workload).reads, stall_limit_s)
-    return [(stall.end_ns, _build_liveness_check(stall_violation(stall, stall_limit_s)))] if stall else []
+    failed_ns = next((each.began_ns for each in observations.recoveries if not each.findings.has_passed), None)
+    stalls = _find_stalls(events, WORKLOADS.find(test.workload).reads, stall_limit_s, failed_ns if failures else None)
+    return failures + [(stall.end_ns, _build_liveness_check(stall_violation(stall, stall_limit_s))) for stall in stalls]
+
+
+def _find_stalls(events: Sequence[Event], reads: Collection[str], limit_s: float, failed_ns: int | None) -> list[Stall]:
+    """Return the first stall, and then the first stall of the other kind.
+
+    If an examination that began at `failed_ns` has failed, a stall counts only if it was over by then. Otherwise the
+    stall and that failure may be the same outage.
+    """
+    first = find_first_stall(events, reads, limit_s)
+    if first is None:
+        return []
+
+    def find_by_kind() -> Iterator[Stall]:
+        for is_read in (False, True):
+            own = [event for event in events if event.process == NEMESIS or (event.f in reads) == is_read]
+            stall = find_first_stall(own, reads, limit_s)
+            if stall is not None and (failed_ns is None or _has_answer(own, stall.end_ns, failed_ns)):
+                yield stall
+
+    return sorted(find_by_kind(), key=lambda stall: stall != first)
+
+
+def _has_answer(events: Sequence[Event], begin_ns: int, end_ns: int) -> bool:
+    return any(begin_ns < event.time < end_ns for event in events if is_answer(event))
 
 
 def describe_failure(test: Test, recovery: Recovery, events: Sequence[Event]) -> Check | None:
@@ -130,15 +164,16 @@ def describe_failure(test: Test, recovery: Recovery, events: Sequence[Event]) ->
     failure = findings.main_failure
     if isinstance(failure, Unhealthy):
         return _build_liveness_check(*recovery_failures(failure.problem, keys, limit_s, last_event))
-    if failure is None and keys:
-        detail = _describe_absent(sorted(findings.damaged)) or _describe_final_timeouts(test, events)
-        return _build_liveness_check(unserved_violation(keys, limit_s, last_event, key_evidence), detail=detail)
 
-    of_audit = [] if failure is None else [failure]
+    of_audit = [each for each in findings.failures if isinstance(each, FailedAudit)]
     lag = findings.lag
     if lag is not None and lag.is_certain and not lag.shows_in_history:
         of_audit.append(FailedAudit(lag.message, MISSING_DATA_RULE, evidence=lag.evidence))
     violations = [_describe_failed_audit(test, each, last_event, findings.end_ns) for each in of_audit]
+    if keys:
+        detail = _describe_absent(sorted(findings.damaged)) or _describe_final_timeouts(test, events)
+        unserved = _build_liveness_check(unserved_violation(keys, limit_s, last_event, key_evidence), detail=detail)
+        return failed_check([*unserved.failures, *(CheckFailure(each.sentence, "", each) for each in violations)])
     return _build_liveness_check(*violations) if violations else None
 
 

@@ -24,7 +24,7 @@ from splitbrain.harness.cluster.ledger import Downtime, Excuse
 from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.definition.test import Test
-from splitbrain.harness.gaps import Gap, derive_omissions, derive_skipped, derive_warnings
+from splitbrain.harness.gaps import Gap, derive_omissions, derive_skipped, derive_untried, derive_warnings
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety.variables import Occurrence
@@ -60,13 +60,14 @@ class Results(msgspec.Struct, frozen=True):
     - `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
     - `images` has the id of the image of each Compose service, or of each image that the adapter names.
     - `requests` says what was asked and what happened.
-    - `requests`, `skipped`, `warnings` and `omissions` are derived from the run's gaps (`harness.gaps`).
+    - `requests`, `skipped`, `warnings`, `omissions` and `untried` are derived from the run's gaps (`harness.gaps`).
     - `downtime` and `excuses` come from `cluster.ledger`, and `variables` from `stored_runs.occurrences`.
     - `settings` are the settings of the system that were given or drawn.
     - `audit` says what clients looked at after the last fault.
     - `earlier_clusters` are the other clusters of a run that crashes first starts.
     - `omissions` has advice for each of the `exercised.OMISSIONS` that applies.
     - `preloaded` counts the keys that were written before the first fault.
+    - `untried` says what an invalid run has not checked because of its failures.
     """
 
     verdict: Verdict
@@ -113,6 +114,7 @@ class Results(msgspec.Struct, frozen=True):
     omissions: Mapping[str, str] | UnsetType = UNSET
     preloaded: int | UnsetType = UNSET
     names_dirty_reads: bool = False
+    untried: Sequence[str] | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -169,6 +171,7 @@ def build_results(test: Test, clusters: Sequence[Judgement], coverage: Coverage,
         skipped=derive_skipped(last.gaps),
         warnings=derive_warnings(coverage.gaps),
         omissions=derive_omissions(coverage.gaps) if last.has_formed else UNSET,
+        untried=(derive_untried(last.gaps) or UNSET) if last.failed_checks else UNSET,
         audit=merge_audits(observations.after_healing) or UNSET,
         profile=last.profile or UNSET,
         layers=list_layers(test),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from functools import partial
 
@@ -9,12 +10,13 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.custom import run_custom_checks
-from splitbrain.harness.checks.findings import Findings, Recovery
+from splitbrain.harness.checks.findings import Findings, Recovery, add_findings
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.outcome import combine_rounds
 from splitbrain.harness.checks.wanted import has_wanted
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.generator import nemesis
 from splitbrain.harness.nemesis import random_schedule
 from splitbrain.harness.nemesis.faults.clock import ClockFault
@@ -29,6 +31,7 @@ from splitbrain.harness.run.recovery.exits import start_after_expected_exits
 from splitbrain.harness.run.recovery.lasting import examine_under_lasting_faults
 from splitbrain.harness.run.recovery.subject import Healing, Subject
 from splitbrain.harness.run.session import Session
+from splitbrain.harness.workloads.base import Workload
 
 _MIN_UPTIME_S = 2.0
 """How long a node is watched after its last start. Many open a port before they load their data."""
@@ -57,6 +60,8 @@ class FinalPhase:
         self._wants_audit = session.test.behaviour.audit == "each round"
         self._exits_before_last_read = 0
         self._has_run_custom_checks = False
+        self._has_spared_old_keys = False
+        self._continues = session.test.behaviour.continues_after_failure
 
     @property
     def has_recovered(self) -> bool:
@@ -65,7 +70,32 @@ class FinalPhase:
 
     @property
     def _is_serving(self) -> bool:
-        return not (self._healing.has_unhealed_fault or self._observations.after_healing[-1].findings.failures)
+        return not (self._healing.has_unhealed_fault or add_findings(self._observations.after_healing).failures)
+
+    @property
+    def _can_bear_faults(self) -> bool:
+        """Whether the cluster has recovered, or is at least healthy and serves every key."""
+        if self.has_recovered or not self._can_be_examined_again:
+            return self.has_recovered
+        findings = self._observations.after_healing[-1].findings
+        return not findings.is_unhealthy and not findings.unserved_keys
+
+    @property
+    def _can_be_examined_again(self) -> bool:
+        """Whether a cluster that has failed may show more. A replica that lags must not get the time to catch up."""
+        last = self._observations.after_healing[-1]
+        has_answered = last.audit is not None and any(last.audit.keys_by_node.values())
+        return self._continues and has_answered and last.findings.lag is None and not self._healing.has_unhealed_fault
+
+    def may_continue_after_failure(self) -> bool:
+        """Return whether the closing steps can find further failures, without harm to the evidence of the first."""
+        if not self._continues or not (self.has_recovered or self._can_be_examined_again):
+            return False
+        return not self._stops_at_violation(max_events=math.inf)
+
+    def note_untried(self, message: str) -> None:
+        """Record what the run leaves out because it has failed."""
+        self._cluster.ledger.note_gap(Gap(Effect.UNTRIED, RECOVERY, message))
 
     @property
     def has_closing_restart(self) -> bool:
@@ -108,7 +138,11 @@ class FinalPhase:
     async def _examine(self, subject: Subject) -> None:
         observations = self._observations
         self._session.keys.note_examination()
-        recovery = await examine(subject, self._healing, observations.after_healing, self._wants_audit)
+        healing = self._healing
+        if add_findings(observations.after_healing).is_unhealthy:
+            healing = replace(healing, needs_whole_timeout=False)
+        recovery = await examine(subject, healing, observations.after_healing, self._wants_audit)
+        self._has_spared_old_keys = subject.spares_old_keys
         observations.recoveries.append(recovery)
         self._exits_before_last_read = len(self._cluster.exits.seen)
         # This is asked every time, since systemd forgets an exit when the closing restart starts the node.
@@ -118,8 +152,8 @@ class FinalPhase:
     # -- the steps that a source of rounds may add
 
     async def restart_and_examine(self) -> None:
-        """If the cluster has recovered and the test has restarts, restart once more and examine it again."""
-        if not self.has_closing_restart or not self.has_recovered:
+        """If the test has restarts and the cluster can bear them, restart once more and examine it again."""
+        if not self.has_closing_restart or not self._can_bear_faults:
             return
         names = [ClockFault.name, RestartFault.name] if self._has_closing_skew() else [RestartFault.name]
         await self._actors.driver.drive(nemesis(random_schedule.closing_generator(names)))
@@ -141,6 +175,20 @@ class FinalPhase:
         if self.has_recovered and self.has_deferred_reads:
             await self.examine_all_keys()
 
+    async def examine_spared_keys(self) -> None:
+        """Examine the keys that were left to a later step, if a failure has prevented that step."""
+        has_unread_keys = self.has_deferred_reads and not self._session.keys.has_all_keys
+        if not (self._has_spared_old_keys or has_unread_keys) or not self._has_failed_examination:
+            return
+        if self.may_continue_after_failure():
+            await self.examine_all_keys()
+        else:
+            self.note_untried("the last audit of all keys did not take place")
+
+    @property
+    def _has_failed_examination(self) -> bool:
+        return not add_findings(self._observations.after_healing).has_passed
+
     async def examine_all_keys(self) -> None:
         """Examine the keys of the preload and of all rounds."""
         self._include_all_keys()
@@ -153,9 +201,9 @@ class FinalPhase:
         keys.include_all_keys()
 
     async def examine_every_copy(self) -> None:
-        """Unless the run has failed, read all keys under each leader and after a restart, and then examine them."""
+        """If the cluster can bear it, read all keys under each leader and after a restart, and then examine them."""
         keys = self._session.keys
-        if not self.has_recovered or self._has_violation():
+        if not self._can_bear_faults or self._skips_closing_faults():
             return
         has_unread_keys = keys.omits_earlier_rounds or keys.preloaded is not None
         self._include_all_keys()
@@ -170,7 +218,7 @@ class FinalPhase:
         copies = Copies(self._session, self._create_subject(), self._actors.nemesis, self._closing_faults, self)
         if self._test.behaviour.audits_followers:
             await self._read_followers_and_leaders(copies, has_unread_keys)
-            has_failed = not self._observations.after_healing[-1].findings.has_passed
+            has_failed = not self._can_bear_faults
             read_as_leader = {}
         else:
             await self._read_leaders(copies, has_unread_keys)
@@ -179,6 +227,8 @@ class FinalPhase:
 
         recoveries = self._observations.recoveries
         findings = copies.summarize() + Findings(end_ns=self._environment.now_ns())
+        if findings.failures:
+            self.note_untried("the look at every copy ended at its first failure")
         recovery = Recovery(findings=findings, round_number=self._session.keys.round_number, follows_rounds=True)
         if has_failed:
             recoveries.insert(-1, recovery)  # the results describe the last examination, which has failed
@@ -194,7 +244,7 @@ class FinalPhase:
             return
         if copies.changes_leader and not await self.confirm_service():
             return
-        if self._has_violation():
+        if self._skips_closing_faults():
             return
         await self._restart_all(copies)
         await self.heal()
@@ -207,7 +257,7 @@ class FinalPhase:
             return
         if has_unread_keys and not copies.has_read_everything and not await self.confirm_service():
             return
-        if self._has_violation():
+        if self._skips_closing_faults():
             return
         await self._restart_all(copies)
         if await self.recover():
@@ -232,14 +282,23 @@ class FinalPhase:
     async def confirm_service(self) -> bool:
         """See `Examiner`."""
         await self.examine(spares_old_keys=True)
-        return self.has_recovered
+        return self._can_bear_faults
 
-    def _has_violation(self) -> bool:
-        """Return whether the history is known to have the failure that the run looks for, or any."""
+    def _skips_closing_faults(self) -> bool:
+        """Return whether a violation ends the look at every copy, and record that."""
+        stops = self._stops_at_violation()
+        if stops:
+            self.note_untried("the look at every copy ended at the violation")
+        return stops
+
+    def _stops_at_violation(self, max_events: float = _MAX_CHECKED_EVENTS) -> bool:
+        """Return whether the history has the failure that the run looks for, or any that more reads could undo."""
         session = self._session
         if session.has_ended_early():
             return True
-        if len(session.recorder) > _MAX_CHECKED_EVENTS:
+        if self._continues and not self._test.look_for and self._has_lasting_violations():
+            return False
+        if len(session.recorder) > max_events:
             return False
         limit_s = session.policy.prefix_budget.seconds or self._test.check_limit_s
         hasty = replace(self._test, check_limit_s=limit_s)
@@ -248,13 +307,21 @@ class FinalPhase:
             return has_wanted(self._test.look_for, {"linearizable": check})
         return check.verdict is Verdict.INVALID
 
+    def _has_lasting_violations(self) -> bool:
+        """Return whether an invalid history stays invalid. The check of a set, for example, trusts the last read."""
+        workload = self._session.workload
+        audited = self._session.audited_workload
+        trusts_last_read = audited is None or (audited.checks_last_read and audited.reads_may_lag)
+        judges_end = type(workload).check_prefix is not Workload.check_prefix or self._create_subject().is_eventual
+        return workload.is_prefix_closed and not trusts_last_read and not judges_end
+
     async def examine_after_late_exits(self) -> None:
         """Examine the cluster again if a node exits soon after its last start, although it had opened its port."""
         cluster = self._cluster
         restarts_s = {down.node: down.end for down in cluster.ledger.downtime if down.has_restart}
         # A cluster whose first start was crashed is removed within a second, so its `status` says too little.
         is_confirmed = cluster.has_status and not self._test.crashes_first_start
-        if not self.has_recovered or not restarts_s or is_confirmed:
+        if not self._can_bear_faults or not restarts_s or is_confirmed:
             return
         remaining_s = self._find_end_of_watch_s(restarts_s) - self._environment.now_ns() / 1e9
         await self._environment.sleep(max(remaining_s, 0))

@@ -75,3 +75,4 @@ async def _play_rounds(session: Session, source: RoundSource, actors: Actors, fi
 
     for step in source.list_closing_steps(final_phase):  # such as one more restart, or a look at every copy
         await step(final_phase)
+    await final_phase.examine_spared_keys()

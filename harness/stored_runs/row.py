@@ -75,6 +75,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     - `legacy_signatures` has one signature per failed check. It is empty for runs of earlier releases.
     - `names_dirty_reads` is false for runs of earlier releases, which gave these the signature of a loss.
     - `is_fully_checked` is true for an invalid run that would be valid without the listed violations.
+    - `unchecked` says why an invalid run is not. It is empty in rows of earlier releases.
     - `system_version` is the version of the system under test, if it has its own.
     - `faults` counts the proven faults of each kind.
     - `layers` names the faults for which the run asked for a layer, whether or not its machine could provide one.
@@ -100,6 +101,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     legacy_signatures: tuple[Signature, ...] = ()
     names_dirty_reads: bool = False
     is_fully_checked: bool = False
+    unchecked: str = ""
     began: Timestamp
     seconds: Seconds
     version: str = ""

@@ -126,6 +126,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     deciding_check: str | None = None
     names_dirty_reads: bool = False
     last_point: str | None = None
+    untried: Sequence[str] = ()
 
     @property
     def has_legacy_messages(self) -> bool:
@@ -204,9 +205,18 @@ class SavedResults(msgspec.Struct, frozen=True):
     @property
     def is_fully_checked(self) -> bool:
         """Whether the run would be valid without the violations that it lists."""
-        return bool(self.checks) and all(
-            check.verdict is not Verdict.UNKNOWN and check.is_complete for check in self.checks.values()
-        )
+        return bool(self.checks) and self.find_unchecked() is None
+
+    def find_unchecked(self) -> str | None:
+        """Return the first reason why the run may have further violations, if any."""
+        if self.untried:
+            return self.untried[0]
+        for name, check in self.checks.items():
+            if check.verdict is Verdict.UNKNOWN:
+                return f"the check {name} has no verdict"
+            if not check.is_complete:
+                return f"the check {name} may not have listed all of its failures"
+        return None
 
     def with_failure_first(self, signature: Signature | None) -> SavedResults:
         """Return the results with the violation of that signature as the first of its check, if there is one."""

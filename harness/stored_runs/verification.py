@@ -199,6 +199,7 @@ def _extract_baseline_fields(results: SavedResults) -> dict[str, Any]:
         "legacy_signatures": results.legacy_signatures,
         "names_dirty_reads": results.names_dirty_reads,
         "is_fully_checked": results.is_fully_checked,
+        "unchecked": (results.find_unchecked() or "") if signatures else "",
         "spellings": results.spellings,
     }
 

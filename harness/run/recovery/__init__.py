@@ -35,10 +35,10 @@ from collections.abc import Sequence
 from functools import partial
 
 from splitbrain.harness.checks.audit import list_read_keys, summarize_audit, summarize_obligations
-from splitbrain.harness.checks.findings import Findings, Recovery, add_findings, report_problem
+from splitbrain.harness.checks.findings import Findings, Recovery, add_findings, report_problem, report_untried
 from splitbrain.harness.run.recovery import convergence, early_probes, early_reads, health, keys, unaudited, updates
 from splitbrain.harness.run.recovery.attempts import Attempt, repeat_after_exits
-from splitbrain.harness.run.recovery.audit import audit
+from splitbrain.harness.run.recovery.audit import audit, audit_working_nodes
 from splitbrain.harness.run.recovery.clock import RecoveryClock
 from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.recovery.subject import Healing, Subject
@@ -64,7 +64,19 @@ async def examine(subject: Subject, healing: Healing, earlier: Sequence[Recovery
     if findings.failures or findings.lag:
         await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
         cluster.ledger.doubt_recovery(cluster.damaged.find_obstacle(), clock.began_ns)
-    return _summarize(subject, findings + report_problem(healing.problem), first_index)
+    findings += report_problem(healing.problem)
+    return _summarize(subject, findings + _report_untried(subject, findings, has_audit), first_index, clock.began_ns)
+
+
+def _report_untried(subject: Subject, findings: Findings, has_audit: bool) -> Findings:
+    """Report the failures that have ended the stages, or that would explain the failure of any obligation."""
+    if findings.is_unhealthy:
+        return report_untried("the cluster was not healthy, so it was not fully audited")
+    if findings.lag is not None:
+        return report_untried("a replica lagged, so the audit ended early")
+    if findings.failures and not (has_audit and subject.test.behaviour.continues_after_failure):
+        return report_untried("the examination of the cluster ended at its first failure")
+    return Findings()
 
 
 async def _run_stages(subject: Subject, has_audit: bool, attempt: Attempt) -> Findings:
@@ -81,7 +93,8 @@ async def _run_stages(subject: Subject, has_audit: bool, attempt: Attempt) -> Fi
     if not findings.failures and not has_audit:
         findings += await unaudited.call_roll(subject, attempt)
     if findings.failures:
-        return findings
+        may_audit = has_audit and subject.test.behaviour.continues_after_failure
+        return findings + await audit_working_nodes(subject, attempt) if may_audit else findings
 
     await keys.let_reads_catch_up(subject, attempt)
     if not has_audit:
@@ -98,7 +111,7 @@ async def _run_stages(subject: Subject, has_audit: bool, attempt: Attempt) -> Fi
     return findings + replicas.compare()
 
 
-def _summarize(subject: Subject, findings: Findings, first_index: int) -> Recovery:
+def _summarize(subject: Subject, findings: Findings, first_index: int, began_ns: int) -> Recovery:
     """Return the findings together with what the clients have looked at since that event of the history."""
     events = subject.recorder.peek(first_index)
     preloaded = subject.keys.preloaded
@@ -112,6 +125,7 @@ def _summarize(subject: Subject, findings: Findings, first_index: int) -> Recove
         summary = summarize_audit(subject.test, subject.workload, events)
     return Recovery(
         findings=findings,
+        began_ns=began_ns,
         round_number=subject.keys.round_number,
         follows_rounds=subject.keys.has_all_keys,
         audit=summary,

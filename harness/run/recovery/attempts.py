@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from itertools import count
 
 from splitbrain.harness.checks.findings import Findings, report_doubt
+from splitbrain.harness.checks.obligations import FAILED, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.clients import describe_client_failure, report_silent_nodes
 from splitbrain.harness.run.recovery.clock import RecoveryClock
@@ -38,11 +39,13 @@ class Attempt:
         """The nodes whose exit has interrupted the previous attempt."""
         self.kept = Findings()
         self._subject = subject
+        self._earlier_failures = list(filter(_is_fatal, earlier.obligations))
+        self._own_failures: list[Obligation] = []
 
         # `begin_reads` sets the rest.
         self.is_healthy = False
         self.absent: Collection[Node] = ()
-        """The damaged nodes that need not work, and did not when the reads began."""
+        """The nodes that are not asked: damaged nodes that need not work and do not, and those of `leave_out`."""
         self.began_ns = 0
         self.first_index = 0
         """The length of the history when the reads began."""
@@ -57,6 +60,10 @@ class Attempt:
         self.clock.begin_reads(is_healthy, self.are_clients_stranded)
         self.exit_count = await self.exits.begin_attempt()
         self.first_index = len(subject.recorder)
+
+    def leave_out(self, nodes: Collection[Node]) -> None:
+        """Let the remaining stages do without these nodes of an unhealthy cluster."""
+        self.absent = {*self.absent, *nodes}
 
     @property
     def present_nodes(self) -> list[Node]:
@@ -78,6 +85,26 @@ class Attempt:
     def keep(self, findings: Findings) -> None:
         """Let the findings of a stage that cannot be repeated count, even if the attempt is interrupted."""
         self.kept += findings
+
+    def note_outcome(self, outcome: Obligation) -> None:
+        if _is_fatal(outcome) and outcome not in self.failures:
+            self._own_failures.append(outcome)
+
+    @property
+    def failures(self) -> list[Obligation]:
+        """The failed obligations that make the run invalid, and that later obligations must take into account."""
+        if not self._subject.test.behaviour.continues_after_failure:
+            return []
+        return [*self._earlier_failures, *self._own_failures]
+
+    @property
+    def has_new_failure(self) -> bool:
+        """Whether this attempt has spent time on one of the `failures`."""
+        return len(self.failures) > len(self._earlier_failures)
+
+
+def _is_fatal(obligation: Obligation) -> bool:
+    return obligation.outcome == FAILED and obligation.if_failed == "invalid"
 
 
 async def repeat_after_exits(

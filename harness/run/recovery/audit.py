@@ -5,16 +5,33 @@
    will take long, some keys of that sample are updated too.
 2. Every key is read, and then read through every node.
 3. A sample of the old keys is updated and read back. That comes last, because it destroys evidence.
+
+A failure does not end the audit, since a baseline may accept that failure. What the failure does prevent is reported.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from functools import partial
+from itertools import filterfalse
+
+from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.findings import Findings, report_doubt, report_obligations
-from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, OLD_KEY, ONE_NODE, READS, Obligation
+from splitbrain.harness.checks.findings import Findings, report_doubt, report_obligations, report_untried
+from splitbrain.harness.checks.obligations import (
+    ANY_NODE,
+    CATCH_UP,
+    FAILED,
+    MET,
+    NOT_TRIED,
+    OLD_KEY,
+    ONE_NODE,
+    READS,
+    SIZE,
+    Obligation,
+)
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.run.operations.throttle import Throttle
 from splitbrain.harness.run.recovery import convergence, health, keys, kinds, reads, samples, updates
@@ -42,6 +59,23 @@ async def audit(subject: Subject, attempt: Attempt) -> Findings:
     return findings + _report_overload(throttle, attempt)
 
 
+async def audit_working_nodes(subject: Subject, attempt: Attempt) -> Findings:
+    """Audit the nodes of an unhealthy cluster that still answer, so that the history shows any lost or wrong data.
+
+    No obligation can fail here, because the missing nodes would explain that.
+    """
+    operations = keys.FinalOperations.of_attempt(subject, attempt)
+    attempt.leave_out(set(attempt.present_nodes).difference(operations.list_answering_nodes()))
+    if attempt.are_clients_stranded:
+        return Findings()
+    if subject.is_eventual or subject.audited.reads_may_lag:
+        # Replicas need not catch up in such a cluster, so their own copies prove nothing.
+        await meet(subject, attempt, [reads.EveryKey(subject, attempt, operations)])
+        return Findings()
+    findings = await audit(subject, attempt)
+    return Findings(obligations=findings.obligations, replica_difference=findings.replica_difference)
+
+
 class _Audit:
     def __init__(self, subject: Subject, attempt: Attempt) -> None:
         self._subject = subject
@@ -51,6 +85,7 @@ class _Audit:
         self._events_before = subject.keys.list_events()
         self._largest_updates = self._workload.list_largest_updates(self._events_before)
         self._probes = Probes(subject, self._nodes)
+        self._probes.blamed_nodes.update(*(each.nodes for each in attempt.failures if each.topic == ONE_NODE))
         self._outcomes = _list_nodes_without_clients(subject)
         self._late_reads: Obligation | None = None
 
@@ -68,16 +103,18 @@ class _Audit:
         served = await self._read_ahead(replicas)
         operations = keys.FinalOperations.of_attempt(subject, attempt)
         await self._meet([reads.EveryKey(subject, attempt, operations, served)])
-        if self._findings.unserved_keys or await attempt.is_interrupted():
+        replicas.omit_keys(self._unserved_keys)
+        is_futile = self._findings.unserved_keys and not (self._continues and replicas.keys)
+        if is_futile or await attempt.is_interrupted():
             return self._finish()
 
         await keys.let_reads_catch_up(subject, attempt)
         # Baselines know the signatures of the adapter's probe, so its failure precedes the others.
-        of_adapter = await health.run_adapter_probe(subject, attempt.clock.find_remaining_s())
+        of_adapter = await self._run_adapter_probe()
         done = served | replicas.left_out  # the time for the keys that were left out is over
         await replicas.read_through_every_node([key for key in replicas.keys if key not in done])
         await self._repeat_refused_and_lagging_reads(replicas)
-        if not of_adapter.failures and self._has_passed and not subject.spares_old_keys:
+        if (self._continues or not of_adapter.failures) and self._may_go_on and not subject.spares_old_keys:
             await self._update_old_keys(replicas)
         if self._findings.lag is None:
             await self._wait_for_own_updates(replicas)
@@ -91,8 +128,24 @@ class _Audit:
         return of_adapter + self._finish() + converged + replicas.compare() + Findings(left_out=replicas.left_out)
 
     @property
-    def _has_passed(self) -> bool:
-        return self._findings.has_passed
+    def _continues(self) -> bool:
+        return self._subject.test.behaviour.continues_after_failure
+
+    @property
+    def _may_go_on(self) -> bool:
+        """Whether the next obligations are due. An update would destroy the evidence of a replica that lags."""
+        findings = self._findings
+        return findings.lag is None and (self._continues or not findings.failures)
+
+    @property
+    def _unserved_keys(self) -> set[Key]:
+        return {key for failure in self._attempt.failures for key in failure.unserved}
+
+    async def _run_adapter_probe(self) -> Findings:
+        attempt = self._attempt
+        if self._unserved_keys or not attempt.is_healthy:
+            return Findings()  # its failure would only replace the signature of its cause
+        return await health.run_adapter_probe(self._subject, attempt.clock.find_remaining_s())
 
     async def _meet(self, obligations: Sequence[OpenObligation]) -> None:
         self._outcomes += await meet(self._subject, self._attempt, obligations)
@@ -124,14 +177,24 @@ class _Audit:
 
     async def _meet_with_timed_reads(self, obligations: Sequence[OpenObligation]) -> None:
         timed_reads = TimedReads(self._probes, self._attempt, self._events_before)
-        self._outcomes += await meet_around(self._subject, self._attempt, obligations, timed_reads.read_sample)
-        if not self._has_passed or timed_reads.has_time_for_all_keys:
+        further = partial(self._list_updates_while_waiting, timed_reads)
+        self._outcomes += await meet_around(self._subject, self._attempt, obligations, timed_reads.read_sample, further)
+        if not self._may_go_on or timed_reads.has_time_for_all_keys:
             return
         self._late_reads = await timed_reads.find_unmet()
         has_failed = self._late_reads is not None and self._late_reads.outcome == FAILED
-        if not has_failed and self._may_update_old_keys_early() and not self._subject.has_closing_faults_ahead:
+        if not has_failed:
             # The updates at the end of the audit will come too late to show whether old keys have recovered in time.
-            await self._meet_since_heal(samples.list_read_keys(self._probes, timed_reads.select_keys_to_update()))
+            await self._meet_since_heal(self._list_timed_updates(timed_reads))
+
+    def _list_updates_while_waiting(self, timed_reads: TimedReads) -> list[OpenObligation]:
+        """Return the updates of the sample, unless the cluster refuses all new keys, as it does under a full quota."""
+        return self._list_timed_updates(timed_reads) if self._continues and self._probes.has_created_key else []
+
+    def _list_timed_updates(self, timed_reads: TimedReads) -> list[OpenObligation]:
+        if not self._may_update_old_keys_early() or self._subject.has_closing_faults_ahead:
+            return []
+        return samples.list_read_keys(self._probes, timed_reads.select_keys_to_update())
 
     def _may_update_old_keys_early(self) -> bool:
         if self._subject.precedes_closing_fault:
@@ -154,7 +217,7 @@ class _Audit:
 
     async def _repeat_refused_and_lagging_reads(self, replicas: ReplicaReads) -> None:
         clock = self._attempt.clock
-        if self._has_passed:
+        if self._may_go_on:
             await self._meet(reads.list_refused_reads(self._subject, replicas, self._nodes, replicas.keys))
         untouched = [key for key in replicas.keys if key not in self._probes.updated_keys or key is None]
         deadline_s = clock.find_catch_up_deadline_s(self._subject.clients.now_s())
@@ -169,6 +232,7 @@ class _Audit:
             self._outcomes.append(Obligation(topic=OLD_KEY, outcome=NOT_TRIED, problem=problem))
             return
         stored = self._workload.list_stored_keys(subject.keys.list_events())
+        stored = list(filterfalse(self._unserved_keys.__contains__, stored))
         old = self._find_old_keys()
         stored_old = [key for key in stored if key in old]
         obligations = samples.list_old_keys(self._probes, stored_old, [key for key in stored if key not in old])
@@ -178,7 +242,7 @@ class _Audit:
         if not obligations:
             return
         if stored_old and subject.test.behaviour.reads_sample_first and attempt.clock.is_long_after_heal():
-            self._outcomes.append(LATE_UPDATES)
+            self._outcomes += self._report_late_updates()
 
         first_index = len(subject.recorder)
         operations = keys.FinalOperations(subject, attempt.exits, attempt.clock.began_ns, first_index)
@@ -188,15 +252,21 @@ class _Audit:
             updated: list[Key] = operations.list_keys()
             read_back = await meet(subject, attempt, [reads.EveryKey(subject, attempt, operations)])
             self._outcomes += [outcome for outcome in read_back if outcome.outcome != MET]
-            if self._has_passed and not subject.is_eventual:
+            if self._may_go_on and not subject.is_eventual:
                 await operations.catch_up(attempt.clock.timeout_s, attempt.exit_count)
         await replicas.read_through_every_node(updated)
-        if self._has_passed:
+        if self._may_go_on:
             await self._meet(reads.list_refused_reads(subject, replicas, self._list_unblamed_nodes(), updated))
-        if self._has_passed:
+        if self._may_go_on:
             self._outcomes += await wait_for_last_updates(
                 subject, attempt, replicas, subject.recorder.peek(first_index)
             )
+
+    def _report_late_updates(self) -> list[Obligation]:
+        """A failure takes until the deadline, but a sample was updated meanwhile if the workload has reads."""
+        if not self._attempt.failures:
+            return [LATE_UPDATES]
+        return [] if self._workload.read_kind else [replace(LATE_UPDATES, is_blocked=True)]
 
     def _find_old_keys(self) -> set[Key]:
         subject = self._subject
@@ -214,7 +284,7 @@ class _Audit:
         if convergence.may_overwrite(subject, replicas):
             return True
         await self._wait_for_own_updates(replicas)  # the first probes may be all that is still on its way
-        if not self._has_passed:
+        if not self._may_go_on:
             return False
         if subject.test.behaviour.waits_before_sample and not convergence.may_overwrite(subject, replicas):
             # That wait does not notice a delete that no node shows yet.
@@ -257,7 +327,17 @@ class _Audit:
         excused = subject.cluster.ledger.list_excused(RECOVERY)
         failed = [each for each in self._outcomes if each.topic == ONE_NODE and each.outcome == FAILED]
         damaged = frozenset(node for each in failed for node in each.nodes if node in excused)
-        return findings + self._doubt_failure(findings) + Findings(damaged=damaged, end_ns=subject.now_ns())
+        findings += self._doubt_failure(findings) + self._report_unseen_data()
+        return findings + Findings(damaged=damaged, end_ns=subject.now_ns())
+
+    def _report_unseen_data(self) -> Findings:
+        """Report the failures after which some keys or copies remain unchecked. Only refused updates leave none."""
+        workload = self._workload
+        for failure in self._attempt.failures:
+            is_update = workload.read_kind is not None and failure.kind not in workload.reads
+            if not is_update or failure.topic not in (ANY_NODE, ONE_NODE, SIZE):
+                return report_untried("some keys could not be checked at every node that has them")
+        return Findings()
 
     def _doubt_failure(self, findings: Findings) -> Findings:
         """Report that a node without clients may be the leader or the shard that a failed obligation has needed."""

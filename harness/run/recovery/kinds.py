@@ -10,7 +10,18 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
-from splitbrain.harness.checks.obligations import ANY_NODE, FAILED, MET, NOT_TRIED, ONE_NODE, SIZE, Obligation
+from splitbrain.harness.checks.obligations import (
+    ANY_NODE,
+    EVERY_KEY,
+    FAILED,
+    MET,
+    NEW_KEY,
+    NOT_TRIED,
+    OLD_KEY,
+    ONE_NODE,
+    SIZE,
+    Obligation,
+)
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.history import recorded_faults
@@ -83,6 +94,12 @@ def choose_rule(probes: Probes, kind: str) -> str:
     return f"{kind} no longer succeeds at a node" if probes.list_succeeded(kind) else f"{kind} no longer succeeds"
 
 
+def is_refused_everywhere(probes: Probes, kinds: Sequence[str], failure: Obligation) -> bool:
+    """Return whether the failure is that of one of the kinds, which no node has served in this audit."""
+    is_of_kind = failure.topic in (ANY_NODE, ONE_NODE) and failure.kind in kinds
+    return is_of_kind and not probes.list_succeeded(failure.kind)
+
+
 class _OfKind(OpenObligation):
     """The obligation that a kind succeeds at one of the nodes, on any key. Keys may move, so none is prescribed."""
 
@@ -143,6 +160,10 @@ class _OfKind(OpenObligation):
 
     def may_hang(self, node: Node) -> bool:
         return self._probes.is_hanging(self._kind, node)
+
+    def repeats(self, failure: Obligation) -> bool:
+        # The failure of one replica names all replicas that refuse the kind.
+        return (failure.topic, failure.kind) == (self.topic, self._kind)
 
     def _choose_keys(self, this: Try) -> list[Key]:
         """Return a new key and, if that may not be enough, an old key: a quota or a range of keys may be the reason."""
@@ -239,6 +260,11 @@ class _OfSize(_AtAnyNode):
     def _is_met_already(self) -> bool:
         return False
 
+    def is_explained_by(self, failure: Obligation) -> bool:
+        is_of_keys = failure.topic in (EVERY_KEY, NEW_KEY, OLD_KEY)
+        is_cause = is_of_keys or is_refused_everywhere(self._probes, [self._kind], failure)
+        return is_cause and failure.if_failed == "invalid"
+
     def _list_servers(self) -> tuple[Node, ...]:
         return tuple(node for node in self.nodes if node == self._server)
 
@@ -284,15 +310,20 @@ class _AtReplica(_AtOneNode):
         proofs = self._subject.successes.proofs
         succeeded = self._probes.list_succeeded(self._kind)
         replicas = [node for node in self._subject.list_bound_nodes() if proofs.is_replica(self._kind, node)]
-        failure = self._blame(failure, [node for node in replicas if node not in succeeded])
+        refusing = [node for node in replicas if node not in succeeded]
+        self._probes.blamed_nodes.update(refusing)
+        failure = self._blame(failure, refusing)
         return replace(failure, advice=_STANDBY_ADVICE) if succeeded else failure
 
 
 class _AtDoubtfulNode(_AtOneNode):
     """An obligation whose failure only causes a warning. One warning about a node is enough."""
 
+    def repeats(self, failure: Obligation) -> bool:
+        return self.is_explained_by(failure) or is_refused_everywhere(self._probes, [self._kind], failure)
+
     def is_explained_by(self, failure: Obligation) -> bool:
-        return super().is_explained_by(failure) or (failure.topic == ONE_NODE and failure.nodes == (*self.nodes,))
+        return failure.topic == ONE_NODE and failure.nodes == (*self.nodes,)
 
 
 class _AtExcusedNode(_AtDoubtfulNode):

@@ -26,7 +26,8 @@ async def examine_under_lasting_faults(subject: Subject) -> Recovery:
     findings = report_unserved_keys(subject, unserved, first_index) + Findings(end_ns=subject.now_ns())
     if unserved:
         cluster.ledger.doubt_recovery(await _find_doubt(subject), clock.began_ns)
-    return Recovery(findings=findings, round_number=subject.keys.round_number, has_lasting_faults=True)
+    round_number = subject.keys.round_number
+    return Recovery(findings=findings, began_ns=clock.began_ns, round_number=round_number, has_lasting_faults=True)
 
 
 async def _find_doubt(subject: Subject) -> str | None:

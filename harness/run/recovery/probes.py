@@ -104,6 +104,8 @@ class Probes:
         """The keys that have met the obligation of a sample. A key may be in several samples, and counts once."""
         self.has_created_key = False
         """Whether a new key has accepted an update."""
+        self.blamed_nodes: set[Node] = set()
+        """The replicas that have failed an obligation of their own."""
         self.refused_reads: dict[tuple[Node, Key], RefusedRead] = {}
         """The reads before an update that a node has refused, and not served since."""
         self._workload = workload

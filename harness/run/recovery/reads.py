@@ -10,7 +10,17 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.checks.audit import summarize_audit
-from splitbrain.harness.checks.obligations import EVERY_KEY, FAILED, MET, MORE_TIME_ADVICE, NOT_TRIED, READS, Obligation
+from splitbrain.harness.checks.obligations import (
+    ANY_NODE,
+    EVERY_KEY,
+    FAILED,
+    MET,
+    MORE_TIME_ADVICE,
+    NOT_TRIED,
+    ONE_NODE,
+    READS,
+    Obligation,
+)
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
@@ -70,6 +80,9 @@ class EveryKey(OpenObligation):
 
     def may_hang(self, node: Node) -> bool:
         return node not in self._operations.list_answering_nodes()
+
+    def is_explained_by(self, failure: Obligation) -> bool:
+        return failure.topic == EVERY_KEY
 
     async def _request_at_last_servers(self) -> None:
         """End each unserved key with an answer. A check may not trust an empty queue if other nodes refuse later."""
@@ -223,6 +236,12 @@ class _RefusedReads(OpenObligation):
             self._refusals.clear()
             self.progress += 1
         return True
+
+    def is_explained_by(self, failure: Obligation) -> bool:
+        if failure.if_failed != "invalid":
+            return False
+        refuses_all = failure.topic in (ANY_NODE, ONE_NODE) and self._node not in self._replicas.serving_nodes
+        return refuses_all or failure.topic in (EVERY_KEY, READS)
 
     async def conclude(self, has_failed: bool) -> Obligation | None:
         if not has_failed:

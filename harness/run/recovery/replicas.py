@@ -69,6 +69,10 @@ class ReplicaReads:
     def find_errors(self, key: Key) -> Mapping[Node, str]:
         return self._errors[key]
 
+    def omit_keys(self, keys: Collection[Key]) -> None:
+        """Leave out keys that no node serves. Their timeouts would use up the time for the other keys."""
+        self.keys = [key for key in self.keys if key not in keys]
+
     def note_refusal(self, key: Key, refusal: Refusal) -> None:
         """Count a read that another stage has made as the node's last read of the key."""
         self._errors[key][refusal.node] = refusal.error

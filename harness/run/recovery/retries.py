@@ -2,6 +2,9 @@
 
 All obligations are first tried at once, and then in turn. After the deadline, each that is still open is tried alone
 for another second, so that the harness's own load cannot fail it.
+
+Once an obligation has failed, the others are still tried, or a baseline that accepts this failure would hide theirs.
+But an obligation that the failure explains is *blocked*: it gets no further tries, and the run is not fully checked.
 """
 
 from __future__ import annotations
@@ -13,8 +16,10 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from itertools import count
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.obligations import FAILED, Obligation
+from splitbrain.harness.checks.obligations import FAILED, MET, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.clock import LAST_TRIES_S
@@ -103,9 +108,13 @@ class OpenObligation(ABC):
         """Return whether one last try is too few, however long it has taken, since a preparation has failed."""
         return False
 
+    def repeats(self, failure: Obligation) -> bool:
+        """Return whether the failure of this obligation could only repeat that failure, which is not a warning."""
+        return False
+
     def is_explained_by(self, failure: Obligation) -> bool:
-        """Return whether that failure makes the last tries of this obligation a waste of time."""
-        return failure.if_failed == "invalid"
+        """Return whether this obligation may fail merely because of that failure."""
+        return False
 
 
 async def meet(
@@ -116,14 +125,21 @@ async def meet(
 
 
 async def meet_around(
-    subject: Subject, attempt: Attempt, obligations: Sequence[OpenObligation], work: Callable[[float], Awaitable[None]]
+    subject: Subject,
+    attempt: Attempt,
+    obligations: Sequence[OpenObligation],
+    work: Callable[[float], Awaitable[None]],
+    list_further: Callable[[], Sequence[OpenObligation]],
 ) -> list[Obligation]:
     """Do what `meet` does, and also the `work`, which is given the time by which it must end.
 
     The work begins once the obligations are met, or else halfway to the deadline. An obligation that a correct system
     may fail, such as a new key under a quota, would otherwise leave it no time.
+
+    If an obligation is still open after the work, the further obligations are met too. They would otherwise have to
+    wait for its failure, and could then no longer be held to the deadline.
     """
-    return await _Retries(subject, attempt, obligations, math.inf).run_around(work)
+    return await _Retries(subject, attempt, obligations, math.inf).run_around(work, list_further)
 
 
 async def meet_after_refusal(
@@ -144,7 +160,7 @@ class _Retries:
         self._clients = subject.clients
         self._operation_timeout_s = subject.test.operation_timeout_s
         self._behaviour = subject.test.behaviour
-        self._obligations = obligations
+        self._obligations = list(obligations)
         self._stop_s = stop_s
         self._done: set[OpenObligation] = set()
         self._tries = dict.fromkeys(obligations, 0)
@@ -155,16 +171,22 @@ class _Retries:
         self._failing_since_s = dict.fromkeys(self._obligations, asked_s)
 
     async def run(self) -> list[Obligation]:
-        await self._try_at_once()
+        await self._try_at_once(self._obligations)
         return await self._finish()
 
-    async def run_around(self, work: Callable[[float], Awaitable[None]]) -> list[Obligation]:
+    async def run_around(
+        self, work: Callable[[float], Awaitable[None]], list_further: Callable[[], Sequence[OpenObligation]]
+    ) -> list[Obligation]:
         halfway_s = self._clients.now_s() + self._clock.remaining_s / 2
-        await self._try_at_once()
+        await self._try_at_once(self._obligations)
         await self._retry_until_deadline(halfway_s)
         # The work's last operation must not delay the last tries.
         reserve_s = self._operation_timeout_s if self._list_retried() else 0
         await work(self._clock.deadline_s - reserve_s)
+        if self._list_retried() and (further := list_further()):
+            self._obligations += further
+            self._tries |= dict.fromkeys(further, 0)
+            await self._try_at_once(further)
         return await self._finish()
 
     async def _finish(self) -> list[Obligation]:
@@ -174,10 +196,11 @@ class _Retries:
             failures = [outcome for outcome in outcomes if outcome.outcome == FAILED]
             if outcome := await self._conclude(obligation, failures):
                 outcomes.append(outcome)
+                self._attempt.note_outcome(outcome)
         return outcomes
 
-    async def _try_at_once(self) -> None:
-        waiting = deque(self._obligations)
+    async def _try_at_once(self, obligations: Sequence[OpenObligation]) -> None:
+        waiting = deque(obligations)
 
         async def work(_: Node) -> None:
             while waiting and self._clients.now_s() < self._stop_s and not self._must_judge():
@@ -187,10 +210,15 @@ class _Retries:
 
     def _must_judge(self) -> bool:
         """Return whether something has failed up to the deadline. Other work would now give it more time."""
-        return self._clock.is_overdue and not self._done.issuperset(self._failing_since_s)
+        return self._clock.is_overdue and bool(self._list_failing())
+
+    def _list_failing(self) -> list[OpenObligation]:
+        """Return the obligations that have been tried in vain, and may yet show a new failure."""
+        unmet = (each for each in self._failing_since_s if each not in self._done)
+        return [each for each in unmet if not self._repeats_failure(each) and not self._skip_after_failure(each, ())]
 
     def _list_retried(self) -> list[OpenObligation]:
-        return [each for each in self._failing_since_s if each.is_patient and each not in self._done]
+        return [each for each in self._list_failing() if each.is_patient]
 
     async def _retry_until_deadline(self, early_end_s: float = math.inf) -> None:
         began_s = self._clients.now_s()
@@ -207,14 +235,42 @@ class _Retries:
                     await self._try(obligation)
 
     async def _conclude(self, obligation: OpenObligation, failures: Sequence[Obligation]) -> Obligation | None:
-        if obligation not in self._done:
-            if any(map(obligation.is_explained_by, failures)):
-                return obligation.leave_untried()
-            if not self._tries[obligation] and self._clients.now_s() >= self._stop_s:
-                return obligation.leave_untried("there was no time to update the whole sample of old keys")
-            if not await self._try_alone(obligation):
-                return obligation.leave_untried()
-        return await obligation.conclude(has_failed=obligation not in self._done)
+        if obligation in self._done:
+            return await obligation.conclude(has_failed=False)
+        has_time = self._clients.now_s() < self._stop_s
+        if self._attempt.failures and has_time and not self._tries[obligation] and await self._try(obligation):
+            return await obligation.conclude(has_failed=False)  # no failure explains what has not been refused
+        if self._repeats_failure(obligation):
+            return None
+        if skipped := self._skip_after_failure(obligation, failures):
+            return skipped
+        if not self._tries[obligation] and not has_time:
+            return obligation.leave_untried("there was no time to update the whole sample of old keys")
+
+        is_delayed = self._is_delayed_by_failure(obligation)
+        if not await self._try_alone(obligation):
+            return obligation.leave_untried()
+        outcome = await obligation.conclude(has_failed=obligation not in self._done)
+        return _block(obligation) if is_delayed and outcome is not None and outcome.outcome == MET else outcome
+
+    def _repeats_failure(self, obligation: OpenObligation) -> bool:
+        return any(map(obligation.repeats, self._attempt.failures))
+
+    def _skip_after_failure(self, obligation: OpenObligation, failures: Sequence[Obligation]) -> Obligation | None:
+        """Return the outcome of an unmet obligation whose last tries would be a waste of time after the failures."""
+        if not self._attempt.is_healthy:
+            return _block(obligation)
+        if not self._behaviour.continues_after_failure and any(each.if_failed == "invalid" for each in failures):
+            return _block(obligation)
+        causes = list(filter(obligation.is_explained_by, [*failures, *self._attempt.failures]))
+        if any(cause.if_failed == "invalid" for cause in causes):
+            return _block(obligation)
+        return obligation.leave_untried() if causes else None
+
+    def _is_delayed_by_failure(self, obligation: OpenObligation) -> bool:
+        """Return whether the last tries of a failed obligation have given this obligation more than its time."""
+        was_open = self._failing_since_s.get(obligation, math.inf) < self._clock.deadline_s
+        return obligation.is_patient and was_open and self._attempt.has_new_failure
 
     async def _try_alone(self, obligation: OpenObligation) -> bool:
         """Give the obligation its last tries. Return False if a node's exit has interrupted them."""
@@ -291,3 +347,7 @@ class _Retries:
         grown_s: float = self._operation_timeout_s * _PATIENCE_GROWTH ** min(number, _PATIENCE_GROWTH)
         limit_s = self._clock.allowance_s if is_last else self._clock.remaining_s
         return max(self._operation_timeout_s, min(grown_s, limit_s))
+
+
+def _block(obligation: OpenObligation) -> Obligation:
+    return replace(obligation.leave_untried(), is_blocked=True)

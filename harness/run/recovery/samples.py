@@ -11,10 +11,18 @@ from random import Random
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.obligations import FAILED, MET, NEW_KEY, NOT_TRIED, OLD_KEY, Obligation
+from splitbrain.harness.checks.obligations import (
+    EVERY_KEY,
+    FAILED,
+    MET,
+    NEW_KEY,
+    NOT_TRIED,
+    OLD_KEY,
+    Obligation,
+)
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.evidence import Refusal, gather_for_key, name_key
-from splitbrain.harness.run.recovery.kinds import choose_rule
+from splitbrain.harness.run.recovery.kinds import choose_rule, is_refused_everywhere
 from splitbrain.harness.run.recovery.probes import Probes
 from splitbrain.harness.run.recovery.retries import LastRefusals, OpenObligation, Try
 
@@ -177,7 +185,14 @@ class _OnKey(OpenObligation):
         return self._probes.is_hanging(self._kind, node)
 
     def is_explained_by(self, failure: Obligation) -> bool:
-        return super().is_explained_by(failure) or failure.topic == self._topic == NEW_KEY
+        if failure.topic == self._topic == NEW_KEY:
+            return True
+        if failure.if_failed != "invalid":
+            return False
+        if failure.topic == NEW_KEY:
+            return self._key not in self._probes.stored_keys or self._key in self._probes.deleted_keys
+        is_of_keys = failure.topic in (EVERY_KEY, OLD_KEY)
+        return is_of_keys or is_refused_everywhere(self._probes, self._kinds, failure)
 
     async def conclude(self, has_failed: bool) -> Obligation | None:
         if not has_failed:
@@ -210,7 +225,9 @@ class _OnKey(OpenObligation):
         probes = self._probes
         if self._topic == NEW_KEY and not probes.has_created_key:
             return f"{kind} no longer succeeds"
-        has_idle_node = kind in self._subject.successes.shared_kinds and {*self.nodes} - {*probes.list_succeeded(kind)}
+        # A node that has a failure of its own must not give this failure the same signature.
+        unblamed = [node for node in self.nodes if node not in probes.blamed_nodes]
+        has_idle_node = kind in self._subject.successes.shared_kinds and {*unblamed} - {*probes.list_succeeded(kind)}
         return choose_rule(probes, kind) if has_idle_node else f"{kind} no longer succeeds on a key"
 
     async def _explain_new_key(self, failure: Obligation) -> Obligation:

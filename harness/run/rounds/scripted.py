@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import judge
-from splitbrain.harness.checks.observations import Round
+from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.wanted import has_wanted
 from splitbrain.harness.cluster.ledger import RECOVERY
@@ -179,6 +179,10 @@ class ScriptedRounds(RoundSource):
     async def _check_round(self, final_phase: FinalPhase) -> None:
         self._has_failed = not final_phase.has_recovered or await self._has_failed_check()
         self._scripts.note_outcome(self._played, self._has_failed)
+        session = self._session
+        has_time_left = measure_rounds(session.observations.rounds) < session.test.time_limit_s
+        if self._has_failed and has_time_left and session.workload.is_repeatable:
+            final_phase.note_untried("the failure ended the rounds before the time limit")
 
     async def _has_failed_check(self) -> bool:
         """Return whether a failure is known that ends the rounds: the wanted one, or one that cannot be passed."""
@@ -228,8 +232,8 @@ class ScriptedRounds(RoundSource):
     # -- after the last round
 
     def list_closing_steps(self, final_phase: FinalPhase) -> Sequence[FinalStep]:
-        if self._has_failed:
-            return ()
+        if self._has_failed and not final_phase.may_continue_after_failure():
+            return (_skip_closing_steps,)
         if self._accepts_no_updates:
             return (FinalPhase.examine_deferred_keys, FinalPhase.run_closing_audit)
         examine_keys: FinalStep = FinalPhase.examine_deferred_keys
@@ -239,3 +243,7 @@ class ScriptedRounds(RoundSource):
             # Each round has read only its own keys, but it may have destroyed the data of an earlier round.
             examine_keys = FinalPhase.examine_all_keys
         return (examine_keys, FinalPhase.examine_after_late_exits, FinalPhase.run_closing_audit)
+
+
+async def _skip_closing_steps(final_phase: FinalPhase) -> None:
+    final_phase.note_untried("the last audit of all keys did not take place")
