@@ -36,6 +36,9 @@ class Gap(Struct, frozen=True):
 
     The `topic` names what is missing, and programs may rely on it. The `message` says why, and the `advice` what the
     user can do. If the run was asked to test the topic, `request` is the kind of that request, such as `fault`.
+
+    A warning `may_be_damage` if the system has done something suspicious. Otherwise the run has only tested less.
+    Baselines accept a warning by its `name`, which defaults to the topic, and must never change.
     """
 
     effect: Effect
@@ -43,12 +46,23 @@ class Gap(Struct, frozen=True):
     message: str
     advice: str = ""
     request: str = ""
+    may_be_damage: bool = False
+    name: str = ""
 
     def __post_init__(self) -> None:
         assert self.request or self.effect is not Effect.GATE_UNKNOWN, "the gate looks only at requests"
 
     def __str__(self) -> str:
         return f"{self.message}; {self.advice}" if self.advice else self.message
+
+
+class WarningRow(Struct, frozen=True):
+    """The first of a run's warnings with this `name`, as stored in `results.json`. See `Gap` for the fields."""
+
+    name: str
+    may_be_damage: bool
+    message: str
+    advice: str = ""
 
 
 def select_gaps(gaps: Iterable[Gap], effect: Effect) -> list[Gap]:
@@ -86,6 +100,15 @@ def derive_warnings(gaps: Iterable[Gap]) -> dict[str, str]:
     for gap in select_gaps(gaps, Effect.WARN):
         by_topic.setdefault(gap.topic, []).append(gap)
     return {topic: _join(group) for topic, group in by_topic.items()}
+
+
+def derive_warning_rows(gaps: Iterable[Gap]) -> list[WarningRow]:
+    """Return one row for each kind of warning."""
+    rows: dict[tuple[str, bool], WarningRow] = {}
+    for gap in select_gaps(gaps, Effect.WARN):
+        name = gap.name or gap.topic
+        rows.setdefault((name, gap.may_be_damage), WarningRow(name, gap.may_be_damage, gap.message, gap.advice))
+    return list(rows.values())
 
 
 def _join(gaps: Sequence[Gap]) -> str:

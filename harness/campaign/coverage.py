@@ -11,7 +11,7 @@ from splitbrain.harness.checks.exercised import OMISSIONS, PointRow, list_covera
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.profiles import ELECTIONS, PROFILES
-from splitbrain.harness.gaps import derive_warnings
+from splitbrain.harness.gaps import Effect, Gap, derive_warnings
 from splitbrain.harness.safety.untrusted import MAX_INTEGER, Count
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
@@ -39,24 +39,26 @@ class SystemCoverage(msgspec.Struct, frozen=True, kw_only=True):
 
 def measure_coverage(rows: Iterable[Row]) -> dict[str, SystemCoverage]:
     """Return the coverage of each system."""
+    return {system: _measure_system(group) for system, group in group_by_system(rows).items()}
+
+
+def group_by_system(rows: Iterable[Row]) -> dict[str, list[Row]]:
     by_system: dict[str, list[Row]] = {}
     for row in rows:
         by_system.setdefault(row.cell.system, []).append(row)
-    return {system: _measure_system(group) for system, group in by_system.items()}
+    return by_system
 
 
 def _measure_system(rows: Sequence[Row]) -> SystemCoverage:
     failovers = [row.failovers for row in rows if row.failovers is not None]
     profiles = Counter(row.profile for row in rows if row.profile is not None)
     points = sum_points(rows)
-    lacks_failover = any(row.expects_failover for row in rows) and not any(failovers)
-    warnings = _sum_warnings(rows) | derive_warnings(list_coverage_gaps(lacks_failover, ELECTIONS in profiles, points))
     return SystemCoverage(
         failovers=min(sum(failovers), MAX_INTEGER) if failovers else None,
         profiles=dict(sorted(profiles.items())),
         points=points,
         points_left=None if points is None else sum(not row.hit for row in points),
-        warnings=warnings | _list_omissions(rows),
+        warnings=_sum_warnings(rows) | derive_warnings(list_common_gaps(rows)),
     )
 
 
@@ -72,14 +74,21 @@ def _sum_warnings(rows: Sequence[Row]) -> dict[str, str]:
     }
 
 
-def _list_omissions(rows: Sequence[Row]) -> dict[str, str]:
+def list_common_gaps(rows: Sequence[Row]) -> list[Gap]:
+    """Return a warning of each thing that all these runs of one system lack."""
+    lacks_failover = any(row.expects_failover for row in rows) and not any(row.failovers for row in rows)
+    has_explored = any(row.profile == ELECTIONS for row in rows)
+    return [*list_coverage_gaps(lacks_failover, has_explored, sum_points(rows)), *_list_omissions(rows)]
+
+
+def _list_omissions(rows: Sequence[Row]) -> list[Gap]:
     """Return a warning of each thing that all runs have omitted, with the advice that asks for the least."""
     known = [row.omissions for row in rows if row.omissions is not None]
-    warnings = {}
+    warnings = []
     for topic, problem in OMISSIONS.items():
         if known and all(topic in omissions for omissions in known):
             advice = min((omissions[topic] for omissions in known), key=len)
-            warnings[topic] = f"{problem}; {advice}"
+            warnings.append(Gap(Effect.WARN, topic, problem, advice))
     return warnings
 
 

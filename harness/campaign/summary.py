@@ -9,6 +9,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.campaign.coverage import SystemCoverage, measure_coverage
 from splitbrain.harness.campaign.directory import CampaignDirectory
+from splitbrain.harness.campaign.warnings import WarningGroup, group_warnings
 from splitbrain.harness.safety.untrusted import Count, Integer
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
 
@@ -38,7 +39,7 @@ class Summary(msgspec.Struct, frozen=True):
     """The result of a campaign, as in `summary.json`. `runs` has fewer than `planned` if a budget ended the campaign.
 
     `missing` lists the runs that are absent, unreadable or contradictory; with any of them the verdict is not valid.
-    `tested` names the systems, and `coverage` says what the runs exercised in each.
+    `tested` names the systems, and `coverage` says what the runs exercised in each. `warnings` are those of all runs.
     """
 
     campaign: str
@@ -49,6 +50,7 @@ class Summary(msgspec.Struct, frozen=True):
     missing: Sequence[str] = ()
     tested: Sequence[str] = ()
     coverage: Mapping[str, SystemCoverage] = {}
+    warnings: Sequence[WarningGroup] = ()
 
 
 def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], missing: Sequence[str]) -> Summary:
@@ -81,4 +83,5 @@ def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], mi
         missing=list(missing),
         tested=list(dict.fromkeys(row.cell.tested for row in rows)),
         coverage=measure_coverage(rows),
+        warnings=group_warnings(rows),
     )

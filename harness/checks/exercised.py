@@ -29,7 +29,11 @@ SILENT = "silent"
 """The topic of nodes that have answered no client after the faults."""
 
 DAMAGE_WARNING = "damage"
-"""The topic of the only warning that sends the reader to a node's log, so that a campaign must keep the log."""
+"""The topic of nodes that did not recover from a loss of data."""
+
+FAILOVER = "leader"
+COMPACTION = "files"
+"""The topics of a run in which the leader never changed, or no file was replaced."""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -71,7 +75,9 @@ def report_omission(topic: str, advice: str) -> Gap:
     return Gap(Effect.WARN_IF_ALL_RUNS, topic, OMISSIONS[topic], advice)
 
 
-def list_coverage_gaps(lacks_failover: bool, has_explored: bool, points: Sequence[PointRow] | None) -> list[Gap]:
+def list_coverage_gaps(
+    lacks_failover: bool, has_explored: bool, points: Sequence[PointRow] | None, lacks_stress_settings: bool = False
+) -> list[Gap]:
     """Return the gaps with the topics `leader` and `files`. `points` is None without the disk layer."""
     gaps = []
     if lacks_failover:
@@ -79,15 +85,16 @@ def list_coverage_gaps(lacks_failover: bool, has_explored: bool, points: Sequenc
             advice = "raise --time-limit, or set `has_failover = False` in the adapter if no other node can take over"
         else:
             advice = "use --nemesis explore, or a longer --interval"
-        gaps.append(Gap(Effect.WARN, "leader", "the leader never changed, so failover was not tested", advice))
-    if points is not None and not any(_may_compact(row.point) for row in points):
-        advice = "make them frequent with --tuning or the adapter's `stress_settings`, or raise --time-limit"
+        gaps.append(Gap(Effect.WARN, FAILOVER, "the leader never changed, so failover was not tested", advice))
+    if points is not None and not any(may_compact(row.point) for row in points):
+        means = "--tuning or the adapter's `stress_settings`" if lacks_stress_settings else "--tuning"
+        advice = f"make them frequent with {means}, or raise --time-limit"
         problem = "no file was renamed, deleted or truncated, so snapshots and compaction may be untested"
-        gaps.append(Gap(Effect.WARN, "files", problem, advice))
+        gaps.append(Gap(Effect.WARN, COMPACTION, problem, advice))
     return gaps
 
 
-def _may_compact(point: str) -> bool:
+def may_compact(point: str) -> bool:
     return is_rename_or_deletion(point) or point.startswith("after truncate ")
 
 

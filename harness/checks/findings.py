@@ -14,8 +14,10 @@ from splitbrain.harness.checks.obligations import (
     FAILED,
     LEADER,
     MET,
+    MORE_TIME_ADVICE,
     NOT_TRIED,
     ONE_NODE,
+    READS,
     RESTART,
     SIZE,
     Evidence,
@@ -153,9 +155,22 @@ def report_doubt(reason: str | None) -> Findings:
     return Findings() if reason is None else Findings(doubts=(reason,))
 
 
-def report_unconfirmed(message: str, advice: str = "") -> Findings:
-    """Return the findings of an audit that has seen something neither work nor fail."""
-    return Findings(gaps=(Gap(Effect.WARN, AUDIT, message, advice),))
+def report_unconfirmed(subject: str, message: str, advice: str, may_be_damage: bool = False) -> Findings:
+    """Return the findings of an audit that has seen something neither work nor fail.
+
+    The `subject` goes into the name of the warning, and is usually the topic of an obligation.
+    """
+    gap = Gap(Effect.WARN, AUDIT, message, advice, may_be_damage=may_be_damage, name=f"{AUDIT}: {subject}")
+    return Findings(gaps=(gap,))
+
+
+def report_suspicious(subject: str, message: str, node: Node) -> Findings:
+    """Do what `report_unconfirmed` does if the node has given errors or old answers, which may mean damage."""
+    return report_unconfirmed(subject, message, advise_on_log(node), may_be_damage=True)
+
+
+def advise_on_log(node: Node) -> str:
+    return f"look for the cause in {node}/node.log"
 
 
 def report_untried(message: str) -> Findings:
@@ -178,11 +193,12 @@ def report_obligations(obligations: Sequence[Obligation]) -> Findings:
 def _derive_findings(obligation: Obligation) -> Findings:
     problem = obligation.problem
     if obligation.is_blocked:
-        return report_untried(f"the audit could not try the obligation `{obligation.topic}`")
+        untried = report_untried(f"the audit could not decide the obligation `{obligation.topic}`")
+        return untried + _derive_warning(obligation) if obligation.outcome == FAILED else untried
     if obligation.outcome == MET or (obligation.outcome == NOT_TRIED and not problem):
         return Findings()
     if obligation.outcome == NOT_TRIED or obligation.if_failed == "warning":
-        return report_unconfirmed(problem + describe_evidence(obligation.evidence), obligation.advice)
+        return _derive_warning(obligation)
     if obligation.if_failed == "unknown":
         gap = Gap(Effect.RUN_UNKNOWN, RECOVERY, problem, obligation.advice)
         return Findings(lag=Lag(problem, is_certain=False, shows_in_history=False), gaps=(gap,))
@@ -192,6 +208,17 @@ def _derive_findings(obligation: Obligation) -> Findings:
     if obligation.unserved:
         return report_unserved(obligation.unserved, obligation.evidence)
     return Findings(failures=(FailedAudit(problem, obligation.rule, obligation.advice, obligation.evidence),))
+
+
+def _derive_warning(obligation: Obligation) -> Findings:
+    """An obligation has evidence if the cluster has refused something. Otherwise the audit has only left it out."""
+    evidence = obligation.evidence
+    subject = f"{obligation.topic} {obligation.outcome}"
+    message = obligation.problem + describe_evidence(evidence)
+    if evidence is None:
+        return report_unconfirmed(subject, message, obligation.advice)
+    advice = advise_on_log(evidence.node) if evidence.node else "look for the cause in the history and the logs"
+    return report_unconfirmed(subject, message, obligation.advice or advice, may_be_damage=True)
 
 
 class Recovery(Struct, frozen=True, kw_only=True):
@@ -263,4 +290,4 @@ def report_left_out(recoveries: Sequence[Recovery]) -> list[Gap]:
         return []
     total = max(audit.keys, audit.left_out)  # a run that ends early has read only the keys of its last round
     message = f"there was no time to read {audit.left_out} of {total} keys through every node"
-    return [Gap(Effect.WARN, AUDIT, message, "raise --recovery-timeout to read more")]
+    return [*report_unconfirmed(f"{READS} {NOT_TRIED}", message, MORE_TIME_ADVICE).gaps]

@@ -43,6 +43,7 @@ RESTART: Final = "restart"
 """All nodes are restarted before the keys are read again, so that the answers come from their disks."""
 
 MORE_TIME_ADVICE: Final = "raise --recovery-timeout to read more"
+NEVER_SERVED_ADVICE: Final = "run `splitbrain try` to see whether it works without faults"
 
 
 class Evidence(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -63,7 +64,7 @@ class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     - `problem` says why the obligation was not met, unless another failure is the reason. `advice` says what to do.
     - `rule` goes into the signature of a failure, and must never change.
     - `unserved` has the keys on which `EVERY_KEY` has failed.
-    - `is_blocked` says that the obligation was not tried because of a failure that makes the run invalid.
+    - `is_blocked` says that another failure of the run has kept the obligation from being tried, or from being decided.
     """
 
     topic: str

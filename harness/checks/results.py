@@ -24,7 +24,15 @@ from splitbrain.harness.cluster.ledger import Downtime, Excuse
 from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.definition.test import Test
-from splitbrain.harness.gaps import Gap, derive_omissions, derive_skipped, derive_untried, derive_warnings
+from splitbrain.harness.gaps import (
+    Gap,
+    WarningRow,
+    derive_omissions,
+    derive_skipped,
+    derive_untried,
+    derive_warning_rows,
+    derive_warnings,
+)
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety.variables import Occurrence
@@ -67,6 +75,7 @@ class Results(msgspec.Struct, frozen=True):
     - `earlier_clusters` are the other clusters of a run that crashes first starts.
     - `omissions` has advice for each of the `exercised.OMISSIONS` that applies.
     - `preloaded` counts the keys that were written before the first fault.
+    - `warning_details` has each kind of warning with its parts, where `warnings` has one text for each topic.
     - `untried` says what an invalid run has not checked because of its failures.
     """
 
@@ -115,6 +124,7 @@ class Results(msgspec.Struct, frozen=True):
     preloaded: int | UnsetType = UNSET
     names_dirty_reads: bool = False
     untried: Sequence[str] | UnsetType = UNSET
+    warning_details: Sequence[WarningRow] = ()
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -170,6 +180,7 @@ def build_results(test: Test, clusters: Sequence[Judgement], coverage: Coverage,
         requests=[*_combine_requests(clusters), *map(derive_request, coverage.retries)],
         skipped=derive_skipped(last.gaps),
         warnings=derive_warnings(coverage.gaps),
+        warning_details=derive_warning_rows(coverage.gaps),
         omissions=derive_omissions(coverage.gaps) if last.has_formed else UNSET,
         untried=(derive_untried(last.gaps) or UNSET) if last.failed_checks else UNSET,
         audit=merge_audits(observations.after_healing) or UNSET,
@@ -246,6 +257,10 @@ def add_doubts(results: Results, doubts: Sequence[Excuse]) -> Results:
     )
 
 
-def add_warning(results: Results, topic: str, message: str) -> Results:
+def add_warning(results: Results, warning: Gap) -> Results:
     """Return the results with a warning on a topic that they do not have yet."""
-    return msgspec.structs.replace(results, warnings={**results.warnings, topic: message})
+    return msgspec.structs.replace(
+        results,
+        warnings={**results.warnings, **derive_warnings([warning])},
+        warning_details=[*results.warning_details, *derive_warning_rows([warning])],
+    )

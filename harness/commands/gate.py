@@ -43,9 +43,13 @@ _COVERAGE_OPTIONS = (
 class GateOptions:
     """The options of the gate. Each field is a command-line flag."""
 
-    baseline: Annotated[Path | None, Flag(help="A file of accepted failures.")] = None
+    baseline: Annotated[Path | None, Flag(help="A file of accepted failures and warnings.")] = None
     write_baseline: Annotated[
-        Path | None, Flag(help="Write a baseline that accepts this campaign's failures and those in --baseline.")
+        Path | None,
+        Flag(help="Write a baseline that accepts this campaign's failures and warnings, and those in --baseline."),
+    ] = None
+    fail_on_warnings: Annotated[
+        str | None, Flag(help="Which warnings fail the gate unless the baseline accepts them: none, damage or all.")
     ] = None
     max_rate: Annotated[float | None, Flag(help="The failure rate must be below this; 0.01 is 1 %.")] = None
     confidence: Annotated[float | None, Flag(help="The confidence level for --max-rate; 0.95 is 95 %.")] = None
@@ -90,7 +94,7 @@ class GateOptions:
         coverage = self._get_specified_values(_COVERAGE_OPTIONS)
         thresholds = {"thresholds": self.threshold} if self.threshold else {}
         return {
-            **self._get_specified_values(_RATE_OPTIONS),
+            **self._get_specified_values([*_RATE_OPTIONS, "fail_on_warnings"]),
             **thresholds,
             **({"coverage": coverage} if coverage else {}),
         }
@@ -150,12 +154,12 @@ class GateRunner:
 
         records = check_completeness(campaign)
         decision = evaluate_gate(records.rows, gate, self.accepted, records.planned)
-        notices = [*self._list_baseline_warnings(campaign), *decision.notices]
+        notices = [*self._list_baseline_warnings(campaign, records.rows), *decision.notices]
         for notice in notices:
             self._terminal.say(notice)
         return GateResult(campaign, records.rows, msgspec.structs.replace(decision, notices=notices))
 
-    def _list_baseline_warnings(self, campaign: CampaignDirectory) -> list[str]:
+    def _list_baseline_warnings(self, campaign: CampaignDirectory, rows: Sequence[Row]) -> list[str]:
         """Return a warning if the baseline could hide new failures, with the command that rewrites it."""
         path = self._options.baseline
         entries = self.accepted.failures
@@ -168,6 +172,8 @@ class GateRunner:
             problems.append(f"has unscoped entries ({unscoped} of {len(entries)}), which apply to every test")
         if legacy:
             problems.append(f"has entries from runs of an earlier release ({legacy} of {len(entries)})")
+        if self._relies_on_first_kind(rows):
+            problems.append("lists only the first kind of operation that a cluster refuses")
         if not problems:
             return []
         file = shell(str(path))
@@ -176,6 +182,11 @@ class GateRunner:
             f"{path} {' and '.join(problems)}, so it may excuse new failures. Rewrite it from a campaign of this "
             f"release with `{command}`, review it, and delete the entries that are still unscoped or legacy"
         ]
+
+    def _relies_on_first_kind(self, rows: Sequence[Row]) -> bool:
+        current = msgspec.structs.replace(self.accepted, every_kind=True)
+        accepted = ((row, failure) for row in rows for failure in row.failures if self.accepted.accepts(row, failure))
+        return not all(current.accepts(row, failure) for row, failure in accepted)
 
     def report(self, result: GateResult) -> None:
         """Write the requested files and the GitHub annotations. A failure to do so does not change the decision."""
@@ -186,15 +197,16 @@ class GateRunner:
         self._annotate_on_github(result)
 
     def _write_baseline(self, rows: Sequence[Row]) -> None:
-        """With `--write-baseline`, write a baseline that accepts the failures in `rows`, and print its new entries."""
+        """With `--write-baseline`, write a baseline that accepts what `rows` have, and print its new entries."""
         from splitbrain.harness.campaign.gate.baseline import write_baseline
 
         if (path := self._options.write_baseline) is not None:
             accepted = write_baseline(path, rows, self.accepted)
-            for entry in accepted.failures:
-                if entry not in self.accepted.failures:
+            for entry in (*accepted.failures, *accepted.warnings):
+                if entry not in (*self.accepted.failures, *self.accepted.warnings):
                     self._terminal.say(f"now accepted: {entry}")
-            self._terminal.say(f"wrote {path}, which accepts {len(accepted.failures)} kinds of failure")
+            warnings = f" and {len(accepted.warnings)} of warning" if accepted.warnings else ""
+            self._terminal.say(f"wrote {path}, which accepts {len(accepted.failures)} kinds of failure{warnings}")
 
     def _write_reports(self, result: GateResult) -> None:
         """Write the reports of `--report` to `--to`, or else to the campaign's directory. Raises `UsageError`."""

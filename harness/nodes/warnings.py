@@ -21,11 +21,11 @@ class Warnings:
         self.gaps: list[Gap] = []
         self._say = say
 
-    def add(self, topic: str, text: str) -> None:
-        gap = Gap(Effect.WARN, topic, text)
+    def add(self, topic: str, message: str, advice: str = "", may_be_damage: bool = False) -> None:
+        gap = Gap(Effect.WARN, topic, message, advice, may_be_damage=may_be_damage)
         if gap not in self.gaps:
             self.gaps.append(gap)
-            self._say(f"warning: {text}")
+            self._say(f"warning: {gap}")
 
     def include(self, other: Warnings) -> None:
         """Add warnings that have been shown already, such as the warnings from before the run."""

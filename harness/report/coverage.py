@@ -38,12 +38,12 @@ def describe_coverage(
 
 
 def describe_campaign_coverage(systems: Mapping[str, SystemCoverage]) -> list[Fact]:
-    """Return the facts of each system. They name it if there are several."""
+    """Return the facts of each system, without its warnings. They name the system if there are several."""
     facts = []
     for system, coverage in systems.items():
         profiles = ", ".join(f"{runs} {name}" for name, runs in list(coverage.profiles.items())[:_MAX_PROFILES])
         own = [("profiles", short(profiles, _MAX_TEXT_LENGTH))] if profiles else []
-        own += describe_coverage(None, coverage.failovers, coverage.points, coverage.warnings)
+        own += describe_coverage(None, coverage.failovers, coverage.points, {})
         facts += [(label, f"{system}: {text}" if len(systems) > 1 else text) for label, text in own]
     return facts
 

@@ -34,8 +34,10 @@ from splitbrain.harness.nemesis.history import IS_CLOSING, Begun, is_proved
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.random_schedule import CLOSING_S
 from splitbrain.harness.nemesis.worker import Nemesis
+from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.run.faults import select_run_faults
 from splitbrain.harness.run.recovery.leaders import (
+    MORE_RUNS_ADVICE,
     LeaderReads,
     Reading,
     ReadLimits,
@@ -46,6 +48,7 @@ from splitbrain.harness.run.recovery.leaders import (
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.run.untested import expects_failover
+from splitbrain.harness.systems.support import find_lacking
 
 AFTER_RESTART: Final = "after restart"
 """The `kind` of the obligations that follow the restart."""
@@ -155,7 +158,8 @@ class Copies:
             self._restart = [Obligation(topic=RESTART, outcome=MET, nodes=begun.nodes)]
         else:
             problem = "the disks may not have been read: there is no evidence that all nodes were restarted"
-            self._restart = [Obligation(topic=RESTART, outcome=NOT_TRIED, nodes=self._test.nodes, problem=problem)]
+            untried = Obligation(topic=RESTART, outcome=NOT_TRIED, nodes=self._test.nodes, problem=problem)
+            self._restart = [replace(untried, advice="see the last of the `faults` in results.json")]
 
     async def _start(self, name: str, request: Mapping[str, object]) -> Begun | None:
         completion = await self._nemesis.start(name, {**request, IS_CLOSING: True})
@@ -272,10 +276,13 @@ class Copies:
         if node not in self._test.client_nodes:
             return report_unread(node, "it has no client", "use --concurrency 1n or more")
         if node not in self._cluster.list_required():
-            return report_unread(node, "it need not work after a loss of data")
+            return report_unread(node, "it need not work after a loss of data", MORE_RUNS_ADVICE)
         if self._leader_fault == TransferFault.name:
-            return report_unread(node, "the leadership was not transferred to it in time")
-        return report_unread(node, "it won no election in time", "with `transfer`, splitbrain can choose the leader")
+            advice = "if that node can lead, raise --recovery-timeout"
+            return report_unread(node, "the leadership was not transferred to it in time", advice)
+        advice = "give the adapter `transfer`, so that splitbrain can choose the leader"
+        can_transfer = Capability.TRANSFER not in find_lacking(self._cluster.system)
+        return report_unread(node, "it won no election in time", MORE_RUNS_ADVICE if can_transfer else advice)
 
     def summarize(self) -> Findings:
         """Return the obligations so far, with their failures and warnings."""

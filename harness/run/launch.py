@@ -98,15 +98,16 @@ def _warn_about_test(test: Test, system: System, warnings: Warnings) -> None:
     """Warn of what the test cannot do, because its adapter, its workload or its client lacks something."""
     for name in find_ignored_checks(system):
         cause = "it does not subclass splitbrain.Check"
-        warnings.add("checks", f"{system.name}.checks: {name} will not run, because {cause}")
+        warnings.add("checks", f"{system.name}.checks: {name} will not run, because {cause}", "subclass it")
 
     workload = WORKLOADS.find(test.workload)
     if test.fail_fast and not workload.is_prefix_closed:
         cause = f"the workload {workload.name} does not set `is_prefix_closed`"
-        warnings.add("workload", f"--fail-fast can see only crashes, because {cause}")
+        warnings.add("workload", f"--fail-fast can see only crashes, because {cause}", "set it, or omit --fail-fast")
     if test.has_rounds and not workload.is_repeatable:
         cause = "it does not set `is_repeatable`"
-        warnings.add("workload", f"the workload {workload.name} cannot run in rounds, because {cause}: running one")
+        message = f"the workload {workload.name} cannot run in rounds, because {cause}: running one"
+        warnings.add("workload", message, "set it if the workload can begin again on new keys")
 
     if test.client_command is not None:
         from splitbrain.harness.definition.client_probe import find_warnings  # simulated runs need no asyncio

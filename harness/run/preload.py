@@ -51,7 +51,8 @@ async def preload_keys(session: Session, actors: Actors) -> None:
         return
     warnings = session.environment.warnings
     if test.tests_first_start:
-        warnings.add("preload", "no keys were preloaded, because this run tests the first start of an empty cluster")
+        message = "no keys were preloaded, because this run tests the first start of an empty cluster"
+        warnings.add("preload", message, "test first starts without --preload")
         return
     if session.keys.quota is not None and not session.keys.quota.reserved:
         return  # the profile has drawn a preload, but the workload needs all of the few keys
@@ -82,7 +83,7 @@ async def preload_keys(session: Session, actors: Actors) -> None:
     if test.preload and written < test.preload:
         raise EnvironmentFailure(f"--preload {test.preload}: the cluster took only {written} keys; {last_error}")
     if not written:
-        warnings.add("preload", f"no keys could be preloaded; {last_error}")
+        warnings.add("preload", f"no keys could be preloaded; {last_error}", "run `splitbrain try`")
     if test.draws_preload:
         # Now, so that even a run that is killed can be replayed with as many keys.
         save_keeping_time(session.directory.definition, replace(test, preload=written))

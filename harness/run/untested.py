@@ -12,7 +12,7 @@ from splitbrain.harness.checks.exercised import (
     list_coverage_gaps,
     report_omission,
 )
-from splitbrain.harness.checks.findings import add_findings, report_left_out
+from splitbrain.harness.checks.findings import add_findings, advise_on_log, report_left_out
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.results import sum_points
 from splitbrain.harness.checks.wanted import has_wanted
@@ -29,6 +29,7 @@ from splitbrain.harness.run.operations.data import list_data_omissions
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.faults import list_custom_faults
+from splitbrain.harness.systems.support import declares, find_lacking
 
 _MIN_NODES_FOR_FAILOVER = 3
 
@@ -45,7 +46,8 @@ def list_run_gaps(test: Test, system: System, clusters: Sequence[Judgement]) -> 
         gaps += _list_omissions(test, system, last)
         gaps += select_gaps(last.gaps, Effect.WARN_IF_ALL_RUNS)
     if test.look_for and last.failed_checks and not has_wanted(test.look_for, last.checks):
-        gaps.append(Gap(Effect.WARN, "look-for", f"the run failed, but not with `{short(test.look_for)}`"))
+        message = f"the run failed, but not with `{short(test.look_for)}`"
+        gaps.append(Gap(Effect.WARN, "look-for", message, "try more seeds"))
     return gaps
 
 
@@ -82,7 +84,7 @@ def _report_damage(cluster: Judgement) -> list[Gap]:
         return []
     nodes = ", ".join(f"{node} (replaced)" if node in replaced else node for node in refused)
     message = f"{nodes} did not recover from a loss of data"
-    return [Gap(Effect.WARN, DAMAGE_WARNING, message, f"see {refused[0]}/node.log")]
+    return [Gap(Effect.WARN, DAMAGE_WARNING, message, advise_on_log(refused[0]), may_be_damage=True)]
 
 
 def _list_unexercised(test: Test, system: System, clusters: Sequence[Judgement]) -> list[Gap]:
@@ -92,10 +94,12 @@ def _list_unexercised(test: Test, system: System, clusters: Sequence[Judgement])
         lacks_failover=is_aimed and expects_failover(test, system) and not count_failovers(clusters),
         has_explored=last.profile is not None,
         points=sum_points(clusters),
+        lacks_stress_settings=not system.stress_settings,
     )
     own_profile = f"{PROFILE} {test.profile}"
     if reason := derive_skipped(last.gaps).get(own_profile):
-        gaps.append(Gap(Effect.WARN, own_profile, f"the profile {test.profile} was not tested: {reason}"))
+        message = f"the profile {test.profile} was not tested: {reason}"
+        gaps.append(Gap(Effect.WARN, own_profile, message, "provide what it lacks, or name the profiles to explore"))
     if substitutions := last.observations.substitutions:
         gaps.append(Gap(Effect.WARN, "context", describe_substitutions(substitutions)))
     return gaps
@@ -108,11 +112,16 @@ def _list_omissions(test: Test, system: System, cluster: Judgement) -> list[Gap]
     actions = {MembershipFault.name, TransferFault.name, UpgradeFault.name, *list_custom_faults(system)}
     if any(row.proved and row.fault in actions for row in omit_closing(cluster.faults)):
         return gaps
+    return [*gaps, report_omission(ACTIONS, _advise_on_actions(test, system))]
+
+
+def _advise_on_actions(test: Test, system: System) -> str:
     if skipped := [name for name in list_custom_faults(system) if any(spec.name == name for spec in test.nemesis)]:
-        advice = f"run with --nemesis {skipped[0]} to see why that fault did not happen"
-    else:
-        advice = (
-            "use --nemesis explore:points-actions on real nodes, with an adapter that has its own `faults`, "
-            "`add_member` and `remove_member`, `transfer` or `upgrade_command`"
-        )
-    return [*gaps, report_omission(ACTIONS, advice)]
+        return f"run with --nemesis {skipped[0]} to see why that fault did not happen"
+    lacking = find_lacking(system)
+    built_in = [fault.name for fault in (MembershipFault, TransferFault) if fault.capability not in lacking]
+    if system.upgrade_image or declares(type(system), "upgrade_command"):
+        built_in.append(UpgradeFault.name)
+    if offered := [*list_custom_faults(system), *built_in]:
+        return f"add a test with --nemesis {','.join(offered)}"
+    return "give the adapter its own `faults`, `add_member` and `remove_member`, `transfer` or `upgrade_command`"

@@ -10,6 +10,7 @@ import re
 from collections.abc import Mapping
 
 from splitbrain.harness.checks.outcome import LogPosition
+from splitbrain.harness.gaps import WarningRow
 
 RECOVERY_HINT = "If it needs longer, raise `recovery_timeout_s` or --recovery-timeout."
 """The advice in the reason of a liveness violation that has no field `hint`."""
@@ -44,6 +45,11 @@ def parse_last_point(reason: str) -> str | None:
     """Return the point in a reason such as "... The last crash point was `after truncate wal` on n1 ..."."""
     match = re.search(r"The last crash point was `([^`]*)`", reason)
     return match[1] if match else None
+
+
+def parse_warnings(warnings: Mapping[str, str]) -> list[WarningRow]:
+    """Return a row for each topic. Its text includes any advice."""
+    return [WarningRow(topic, topic == "damage" or "which is damage" in text, text) for topic, text in warnings.items()]
 
 
 def parse_fatal_line(reason: str) -> LogPosition | None:

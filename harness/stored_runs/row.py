@@ -10,10 +10,11 @@ import msgspec
 
 from splitbrain.checkers.metrics import Statistics
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.exercised import DAMAGE_WARNING, Request
+from splitbrain.harness.checks.exercised import Request
 from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.safety.untrusted import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
 from splitbrain.harness.stored_runs import legacy_messages
 from splitbrain.harness.stored_runs.jobs import Cell
@@ -85,6 +86,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     - `keeps` says which files remain after pruning: `all`, `results` or `row`.
     - `may_have_lost_violation` is None in rows of earlier releases, so read it through `may_hide_failure`.
     - `last_point` is unset in rows of earlier releases, so read it through `crash_point`.
+    - `warning_details` is empty in rows of earlier releases, so read it through `list_warnings`.
     - `omissions` is None in rows of earlier releases, and if the cluster never formed.
     """
 
@@ -125,11 +127,16 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     warnings: Mapping[str, str] = {}
     last_point: str | msgspec.UnsetType | None = msgspec.UNSET
     omissions: Mapping[str, str] | None = None
+    warning_details: tuple[WarningRow, ...] = ()
+
+    def list_warnings(self) -> Sequence[WarningRow]:
+        """Return each kind of warning that the run has."""
+        return self.warning_details or legacy_messages.parse_warnings(self.warnings)
 
     @property
-    def cites_log(self) -> bool:
-        """Whether a warning sends the reader to the log of a node."""
-        return DAMAGE_WARNING in self.warnings
+    def may_have_damage(self) -> bool:
+        """Whether a warning may mean damage, so that a reader needs the history and the logs."""
+        return any(warning.may_be_damage for warning in self.list_warnings())
 
     @property
     def failures(self) -> Sequence[Signature | None]:

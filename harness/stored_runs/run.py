@@ -28,6 +28,7 @@ from splitbrain.harness.definition.revisions import FIRST, LATEST
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.failures.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
+from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety import untrusted
@@ -127,6 +128,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     names_dirty_reads: bool = False
     last_point: str | None = None
     untried: Sequence[str] = ()
+    warning_details: tuple[WarningRow, ...] = ()
 
     @property
     def has_legacy_messages(self) -> bool:

@@ -185,6 +185,7 @@ def _extract_coverage_fields(results: SavedResults) -> dict[str, Any]:
         "points": None if results.points is None else points,
         "requests": requests,
         "warnings": results.warnings,
+        "warning_details": results.warning_details,
         "omissions": results.omissions,
         "last_point": msgspec.UNSET if results.has_legacy_messages else results.last_point,
     }

@@ -19,6 +19,7 @@ from splitbrain.harness.checks.node_exits import ExitRow
 from splitbrain.harness.checks.results import Results, add_doubts, add_warning
 from splitbrain.harness.cluster.ledger import EXITS, RECOVERY, build_doubt
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.store import CLIENT_LOG, HISTORY
 from splitbrain.harness.stored_runs.logs import list_logs
@@ -44,7 +45,8 @@ def account_for_guest(test: Test, results: Results, events: Sequence[Event], run
     texts += [share.error for share in results.errors]
     missing = describe_missing_files("\n".join(texts), needs)
     if missing:
-        results = add_warning(results, "missing files", missing)
+        problem, _, advice = missing.rpartition("; ")
+        results = add_warning(results, Gap(Effect.WARN, "missing files", problem, advice))
 
     reasons = {}
     for name, check in results.checks.items():

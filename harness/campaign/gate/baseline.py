@@ -1,16 +1,20 @@
-"""The baseline: a file of known, accepted failures, and the rules that match failures against it."""
+"""The baseline: a file of known, accepted failures and warnings, and the rules that match runs against it."""
 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import msgspec
 
+from splitbrain.harness.campaign.warnings import list_warnings
+from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash, is_special_case, was_named
+from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
@@ -27,6 +31,9 @@ _UNDERSCORE_INSENSITIVE_SYSTEMS = frozenset({"raft"})
 Stored baselines and rows contain the tuning as the user typed it, and do not record that the system accepts both forms.
 Dropping the rule would reject failures that they accept, and applying it to all systems would accept additional ones.
 """
+
+_KIND_OF_OPERATION = r"^\S+(?= no longer succeeds)|(?<=^liveness no )\S+"
+"""`erase` in the rule `erase no longer succeeds at a node`, or `read` in `liveness no read succeeded`."""
 
 
 class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -107,11 +114,24 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
         return f"{self.signature} in {self.scope}" if self.scope else str(self.signature)
 
 
+class AcceptedWarning(msgspec.Struct, frozen=True):
+    """A standing warning. An entry for a note about coverage never accepts a warning that may mean damage."""
+
+    name: str
+    may_be_damage: bool
+    scope: Scope
+    note: str = ""
+
+    def __str__(self) -> str:
+        return f"the {'warning' if self.may_be_damage else 'note'} `{self.name}` in {self.scope}"
+
+
 class Baseline(msgspec.Struct, frozen=True):
     """The content of a baseline file. `baseline` is the schema version, and distinguishes the file from other JSON.
 
     `every_check` is true if the file lists every failed check of a run. Older files list only the first, whose entry
     then also accepts the others. Unless the file `names_dirty_reads`, an entry for a loss also accepts dirty reads.
+    Unless it has `every_kind`, an entry for the first kind of operation that a cluster refuses accepts the other kinds.
     """
 
     baseline: Integer
@@ -119,6 +139,8 @@ class Baseline(msgspec.Struct, frozen=True):
     version: str = VERSION
     every_check: bool = False
     names_dirty_reads: bool = False
+    every_kind: bool = False
+    warnings: Sequence[AcceptedWarning] = ()
 
     def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
         """Return the entries that accept the failure of `row` with this signature.
@@ -136,6 +158,8 @@ class Baseline(msgspec.Struct, frozen=True):
             else sorted(legacy, key=lambda first: first.checker == "exits")[:1]  # it used to come after the others
         )
         recovery = [failure for failure in row.failures if failure and is_recovery_failure_of_crash(failure, signature)]
+        if not self.every_kind:
+            recovery += _list_first_kind(row, signature)
         inherited = [entry for failure in recovery for entry in self.find(row, failure)]
         return [
             entry
@@ -159,6 +183,12 @@ class Baseline(msgspec.Struct, frozen=True):
         """Return whether every failure of the run has its own entry, without relying on a legacy signature."""
         return all(any(not entry.is_legacy for entry in self.find(row, failure)) for failure in row.failures)
 
+    def accepts_warning(self, row: Row, warning: WarningRow) -> bool:
+        """Return whether any entry accepts this warning of the run."""
+        alike = (each for each in self.warnings if each.name == warning.name)
+        covering = (each for each in alike if each.may_be_damage or not warning.may_be_damage)
+        return any(entry.scope.includes(row.cell, row.spellings) for entry in covering)
+
     def find_unused(self, rows: Sequence[Row]) -> list[AcceptedFailure]:
         """Return the entries that match no failure in `rows`, except entries whose scope was not tested."""
         used = {entry for row in rows for failure in row.failures for entry in self.find(row, failure)}
@@ -167,7 +197,19 @@ class Baseline(msgspec.Struct, frozen=True):
         return sorted(set(tested) - used, key=_build_sort_key)
 
 
-EMPTY_BASELINE = Baseline(SCHEMA, every_check=True, names_dirty_reads=True)
+def _list_first_kind(row: Row, signature: Signature) -> list[Signature]:
+    """Return the run's first failure of recovery, if this failure differs from it only in the kind of operation.
+
+    Earlier releases ended the audit at the first failure, so their baselines have only that signature.
+    """
+    first = next((failure for failure in row.failures if failure and failure.checker == RECOVERY), signature)
+    if first == signature or signature.checker != RECOVERY:
+        return []
+    rules = {re.sub(_KIND_OF_OPERATION, "", failure.rule) for failure in (first, signature)}
+    return [first] if len(rules) == 1 and first.shape == signature.shape else []
+
+
+EMPTY_BASELINE = Baseline(SCHEMA, every_check=True, names_dirty_reads=True, every_kind=True)
 
 
 def read_baseline(path: Path) -> Baseline:
@@ -190,17 +232,20 @@ def read_baseline(path: Path) -> Baseline:
 
 
 def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_BASELINE) -> Baseline:
-    """Write and return a baseline that accepts the failures of `rows` and the entries of `previous`.
+    """Write and return a baseline that accepts the failures and warnings of `rows`, and the entries of `previous`.
 
     A legacy entry that matches a run is replaced by that run's failures, which inherit its note. Raises `UsageError` if
     the file is not writable.
     """
+    rows = list(rows)
     added: list[AcceptedFailure] = []
     replaced: set[AcceptedFailure] = set()
     for row in rows:
         for signature in filter(None, row.failures):
             matches = previous.find(row, signature)
-            if all(entry.is_legacy or was_named(signature, entry.signature) for entry in matches):
+            other_kind = _list_first_kind(row, signature)
+            outdated = [each for each in matches if each.is_legacy or was_named(signature, each.signature)]
+            if all(entry in outdated or entry.signature in other_kind for entry in matches):
                 note = next((entry.note for entry in matches if entry.note), "")
                 added.append(
                     AcceptedFailure(signature, note, Scope.from_cell(row.cell), legacy=not row.legacy_signatures)
@@ -208,14 +253,19 @@ def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_B
             replaced.update(entry for entry in matches if entry.is_legacy)
     unchanged = [entry for entry in previous.failures if entry not in replaced]
     distinct = {(entry.signature, entry.scope, entry.legacy): entry for entry in [*added, *unchanged]}
-    baseline = Baseline(
-        SCHEMA, sorted(distinct.values(), key=_build_sort_key), every_check=True, names_dirty_reads=True
-    )
+    failures = sorted(distinct.values(), key=_build_sort_key)
+    baseline = msgspec.structs.replace(EMPTY_BASELINE, failures=failures, warnings=_accept_warnings(rows, previous))
     try:
         save(path, baseline)
     except EnvironmentFailure as failure:
         raise UsageError(f"--write-baseline {path}: {failure}; name a writable file") from None
     return baseline
+
+
+def _accept_warnings(rows: Sequence[Row], previous: Baseline) -> list[AcceptedWarning]:
+    new = [(row, warning) for row, warning in list_warnings(rows) if not previous.accepts_warning(row, warning)]
+    added = {AcceptedWarning(warning.name, warning.may_be_damage, Scope.from_cell(row.cell)) for row, warning in new}
+    return sorted({*previous.warnings, *added}, key=str)
 
 
 def _build_sort_key(entry: AcceptedFailure) -> tuple[Signature, str, bool]:

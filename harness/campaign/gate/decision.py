@@ -18,6 +18,7 @@ from splitbrain.harness.campaign.gate.failures import FailureGroup, ListedFailur
 from splitbrain.harness.campaign.gate.legacy import count_required_faults
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
 from splitbrain.harness.campaign.plan.thresholds import Threshold, parse_threshold
+from splitbrain.harness.campaign.warnings import WarningGroup, group_warnings
 from splitbrain.harness.checks.exercised import FAULT, POINT, PROFILE, Request, is_rename_or_deletion
 from splitbrain.harness.definition.profiles import LOAD
 from splitbrain.harness.failures.rate import runs_needed, upper_bound
@@ -54,7 +55,8 @@ class GateDecision(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a gate. The failure rate is below `bound` with `confidence`, and `statement` says so in words.
 
     `versions` counts runs by version, for each tested system and for splitbrain. `unused` lists the baseline entries
-    that matched no run, and `gone` lists their signatures. `notices` do not affect the verdict.
+    that matched no run, and `gone` lists their signatures. `notices` do not affect the verdict, and `warnings` do
+    so only with `Gate.fail_on_warnings`.
     """
 
     verdict: Verdict
@@ -73,6 +75,7 @@ class GateDecision(msgspec.Struct, frozen=True, kw_only=True):
     gone: Sequence[Signature] = ()
     unused: Sequence[AcceptedFailure] = ()
     notices: Sequence[str] = ()
+    warnings: Sequence[WarningGroup] = ()
 
     @property
     def passed(self) -> bool:
@@ -109,8 +112,8 @@ def evaluate_gate(
     new_failures = len(invalid) - len(known)
     # A run with known failures counts as a trial only if no new failure can be hidden behind the known ones.
     trials = len(conclusive) - sum(not (row.is_fully_checked and baseline.accepts_exactly(row)) for row in known)
-    partial = [row.run for row in known if row.legacy_signatures and not row.is_fully_checked]
-    notice = f"runs with accepted failures were not fully checked, and may hide new ones: {join_truncated(partial)}"
+    partial = [row for row in known if row.legacy_signatures and not row.is_fully_checked]
+    warnings = group_warnings(counted, baseline.accepts_warning)
     unused = baseline.find_unused(counted)
     bound = upper_bound(new_failures, trials, gate.confidence)
     versions = _count_versions(counted)
@@ -119,6 +122,7 @@ def evaluate_gate(
         *_check_versions(versions),
         *_check_cells(conclusive, planned.cells if planned else [row.cell for row in counted]),
         _check_failures(failures, len(known), trials),
+        *_check_warnings(warnings, gate),
         *_check_lost_violations(counted),
         *_check_rate(new_failures, trials, bound, gate),
         *_check_inconclusive_rates(counted, gate),
@@ -141,8 +145,14 @@ def evaluate_gate(
         versions=versions,
         gone=sorted({entry.signature for entry in unused}),
         unused=unused,
-        notices=[notice] if partial else [],
+        notices=[_describe_partial_runs(partial)] if partial else [],
+        warnings=warnings,
     )
+
+
+def _describe_partial_runs(rows: Sequence[Row]) -> str:
+    runs = join_truncated([f"{row.run} ({row.unchecked})" if row.unchecked else row.run for row in rows], limit=3)
+    return f"runs with accepted failures were not fully checked, and may hide new ones: {runs}"
 
 
 def join_truncated(messages: Sequence[str], limit: int = 5) -> str:
@@ -233,9 +243,22 @@ def _check_failures(failures: Sequence[FailureGroup], known_runs: int, trials: i
         more = f" and {len(new) - 5} more kinds" if len(new) > 5 else ""
         return Finding("failures", Verdict.INVALID, f"{groups}{more}" + (f"; also {accepted}" if accepted else ""))
     if trials == 0:
-        reason = f"no other run was conclusive; {accepted}" if accepted else "no run was conclusive"
+        advice = "fix such a failure, or add runs without the fault that causes it"
+        reason = f"no run rules out a new failure; {accepted}; {advice}" if accepted else "no run was conclusive"
         return Finding("failures", Verdict.UNKNOWN, reason)
     return Finding("failures", Verdict.VALID, f"no new failure; {accepted}" if accepted else "no failure")
+
+
+def _check_warnings(warnings: Sequence[WarningGroup], gate: Gate) -> list[Finding]:
+    """Return a finding if the user wants warnings to fail the gate: invalid if the baseline lacks such a warning."""
+    if gate.fail_on_warnings == "none":
+        return []
+    includes_notes = gate.fail_on_warnings == "all"
+    new = [group for group in warnings if not group.known and (group.may_be_damage or includes_notes)]
+    if new:
+        names = join_truncated([f"{group.count} x {group.name}" for group in new])
+        return [Finding("warnings", Verdict.INVALID, f"{names}; act on them, or accept them with --write-baseline")]
+    return [Finding("warnings", Verdict.VALID, "no new warning" + ("" if includes_notes else " that may mean damage"))]
 
 
 def _check_lost_violations(rows: Iterable[Row]) -> list[Finding]:

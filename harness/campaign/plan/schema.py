@@ -347,6 +347,8 @@ class Gate(_StrictModel):
     max_inconclusive: Fraction = 0.1
     coverage: Coverage = Coverage()
     thresholds: list[Annotated[str, AfterValidator(_validate_threshold)]] = []
+    fail_on_warnings: Literal["none", "damage", "all"] = "none"
+    """Which warnings fail the gate unless the baseline accepts them: those that may mean damage, or all."""
 
 
 def _add_revision_key(schema: dict[str, Any]) -> None:

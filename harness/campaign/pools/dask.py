@@ -160,7 +160,7 @@ def _run_in_store(store: Path, assignment: Assignment, limits: RunLimits, keep_a
     run.mkdir(parents=True)
     save(run / "job.json", assignment)
     row = run_task(Task(store=store, run=run, assignment=assignment, limits=limits), _get_worker_processes())
-    returns_all_files = keep_all_files or row.verdict is not Outcome.VALID or row.cites_log
+    returns_all_files = keep_all_files or row.verdict is not Outcome.VALID or row.may_have_damage
     paths = [path for path in run.rglob("*") if path.is_file() and not path.is_symlink()]
     files = {
         str(path.relative_to(run)): path.read_bytes()

@@ -69,7 +69,7 @@ class Retention:
     def add(self, row: Row) -> list[Row]:
         """Add a finished run, prune the oldest valid runs beyond the plan's limits, and return their new rows."""
         self._used_bytes += self._measure_run(row) if self._max_bytes is not None else 0
-        if row.verdict is Outcome.VALID and row.keeps == "all" and not row.cites_log:
+        if row.verdict is Outcome.VALID and row.keeps == "all" and not row.may_have_damage:
             self._full_runs.append(row)
         elif row.verdict is Outcome.VALID and row.keeps == "results":
             self._prune(row, "results")  # a killed campaign may have been deleting them
@@ -96,7 +96,7 @@ class Retention:
             self._notify(f"disk budget: removed {(before - self._used_bytes) / 1e6:.1f} MB of the oldest valid runs")
         if self._used_bytes > self._max_bytes and not self._warned:
             self._warned = True
-            cause = "failures, runs whose warnings cite a log, and files that splitbrain did not write"
+            cause = "failures, runs whose warnings may mean damage, and files that splitbrain did not write"
             self._notify(f"disk budget: exceeded by {cause}, which are never removed ({self._used_bytes / 1e6:.1f} MB)")
         return pruned
 

@@ -9,6 +9,7 @@ from splitbrain.harness.campaign.coverage import measure_coverage
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.failures import ListedFailure, count_flaky
+from splitbrain.harness.campaign.warnings import group_warnings
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.report.campaign.earlier import describe_first_bad_version, load_campaign_history
 from splitbrain.harness.report.campaign.markdown import (
@@ -16,6 +17,7 @@ from splitbrain.harness.report.campaign.markdown import (
     render_failure_table,
     render_section,
     render_table,
+    render_warnings,
 )
 from splitbrain.harness.report.campaign.page import render_campaign_page
 from splitbrain.harness.report.campaign.text import describe_versions
@@ -73,6 +75,7 @@ def render_campaign_report(
     lines += render_section("New failures", new) if comparison.new else ["No new failure.", ""]
     if comparison.known:
         lines += render_section("Known failures", known)
+    lines += render_warnings(group_warnings(rows))
     lines += render_changes(compare_campaigns(previous, rows))
     flaky, repeated = count_flaky(history)
     share = f" ({100 * flaky / repeated:.1f} %)" if repeated else ""

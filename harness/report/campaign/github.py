@@ -7,10 +7,11 @@ from pathlib import Path
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.decision import GateDecision
+from splitbrain.harness.report.campaign.warnings import list_new_warnings
 from splitbrain.harness.safety.escape import github, github_property
 
 MAX_ANNOTATIONS = 10
-"""GitHub shows at most ten errors per step."""
+"""GitHub shows at most ten errors per step, and as many warnings and notices."""
 
 MAX_SUMMARY_BYTES = 1 << 20
 """GitHub rejects a larger summary altogether."""
@@ -20,7 +21,21 @@ _SEVERITY_RANK = {Verdict.INVALID: 0, Verdict.UNKNOWN: 1}
 
 
 def render_annotations(decision: GateDecision) -> list[str]:
-    """Return workflow commands for the worst errors: new failures by frequency, then other findings."""
+    """Return workflow commands for the worst errors, for the warnings that may mean damage, and for the notes."""
+    warnings = [("splitbrain", notice) for notice in decision.notices]
+    notes: list[tuple[str, str]] = []
+    for warning in list_new_warnings(decision.warnings):
+        annotation = f"{warning.group.count} x {warning.label}", "\n".join([warning.message, *warning.details])
+        (warnings if warning.group.may_be_damage else notes).append(annotation)
+    return [
+        f"::{level} title={github_property(title)}::{github(text)}"
+        for level, annotations in (("error", _list_errors(decision)), ("warning", warnings), ("notice", notes))
+        for title, text in annotations[:MAX_ANNOTATIONS]
+    ]
+
+
+def _list_errors(decision: GateDecision) -> list[tuple[str, str]]:
+    """Return the title and the text of each error: new failures by frequency, then other findings."""
     errors = [
         (f"{failure.count} x {failure.title}", f"{failure.example.reason}\n{failure.example.command}")
         for failure in decision.listed_failures
@@ -33,7 +48,7 @@ def render_annotations(decision: GateDecision) -> list[str]:
         (finding.check, finding.reason)
         for finding in sorted(findings, key=lambda finding: _SEVERITY_RANK[finding.verdict])
     ]
-    return [f"::error title={github_property(title)}::{github(text)}" for title, text in errors[:MAX_ANNOTATIONS]]
+    return errors
 
 
 def truncate_step_summary(markdown: str) -> str:

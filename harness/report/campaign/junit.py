@@ -2,7 +2,7 @@
 
 Each run is a test case whose class name is its cell. An invalid run is a failure, and a crash is an error. JUnit has no
 status for a run without a verdict or for an accepted failure, so both are reported as skipped, with their reason. The
-gate's findings are the test cases of a second suite.
+gate's findings are the test cases of a second suite. Its notices and the new warnings are skipped cases of a third.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, Baseline
 from splitbrain.harness.campaign.gate.decision import Finding, GateDecision
 from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.report.campaign.warnings import describe_other_warnings, list_new_warnings
 from splitbrain.harness.safety.escape import xml as _text
 from splitbrain.harness.stored_runs.row import Outcome, Row
 
@@ -36,6 +37,8 @@ def render_junit(
     for finding in decision.findings:
         _add_finding(gate, finding)
     _set_counts(gate)
+    if decision.warnings or decision.notices:
+        _add_warnings(root, f"{name} warnings", decision)
     ElementTree.indent(root)
     return '<?xml version="1.0" encoding="utf-8"?>\n' + ElementTree.tostring(root, encoding="unicode") + "\n"
 
@@ -76,6 +79,22 @@ def _add_finding(suite: ElementTree.Element, finding: Finding) -> None:
     case = ElementTree.SubElement(suite, "testcase", classname="gate", name=_text(finding.check), time="0.000")
     if finding.verdict is not Verdict.VALID:
         _add_outcome(case, "failure", finding.reason, finding.verdict.value)
+
+
+def _add_warnings(root: ElementTree.Element, name: str, decision: GateDecision) -> None:
+    """Add a suite with a skipped case for each notice and each new warning. Its output names the other warnings."""
+    skipped = [("notice", f"notice {number}", notice) for number, notice in enumerate(decision.notices, 1)]
+    for warning in list_new_warnings(decision.warnings):
+        group = warning.group
+        skipped.append((warning.label, f"{group.system}: {group.name}", "; ".join([warning.title, *warning.details])))
+
+    suite = _add_suite(root, name, len(skipped), 0.0)
+    for label, title, message in skipped:
+        case = ElementTree.SubElement(suite, "testcase", classname=label, name=_text(title), time="0.000")
+        _add_outcome(case, "skipped", message, "")
+    if others := describe_other_warnings(decision.warnings):
+        ElementTree.SubElement(suite, "system-out").text = _text("\n".join(others))
+    _set_counts(suite)
 
 
 def _add_outcome(case: ElementTree.Element, tag: str, message: str, kind: str) -> ElementTree.Element:

@@ -8,7 +8,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from splitbrain.harness.campaign.gate.compare import CellSlowdown, Comparison
 from splitbrain.harness.campaign.gate.decision import GateDecision
 from splitbrain.harness.campaign.gate.failures import FailureGroup, ListedFailure, list_failures
-from splitbrain.harness.report.campaign.text import describe_conditions, describe_tested, list_findings
+from splitbrain.harness.campaign.warnings import WarningGroup
+from splitbrain.harness.report.campaign.text import describe_conditions, describe_damage, describe_tested, list_findings
+from splitbrain.harness.report.campaign.warnings import build_warning_tables, describe_other_warnings
 from splitbrain.harness.safety.escape import markdown as escape
 from splitbrain.harness.safety.escape import terminal
 
@@ -16,7 +18,7 @@ from splitbrain.harness.safety.escape import terminal
 def render_gate_report(
     name: str, decision: GateDecision, explanations: Mapping[int, Sequence[str]] = {}, artefact: str | None = None
 ) -> str:
-    """Render the report of a gate: the decision first, then the failures and all findings.
+    """Render the report of a gate: the decision first, then the failures, the warnings and all findings.
 
     `explanations` maps the number of a failure, counted from 1, to the lines that explain it. `artefact` is the name of
     the CI artefact that contains the images.
@@ -24,7 +26,7 @@ def render_gate_report(
     status = "passed" if decision.passed else "not passed"
     counts = ", ".join(f"{count} {kind}" for kind, count in decision.counts.items())
     lines = [f"# {escape(name)}: gate {status} ({decision.verdict})", "", escape(describe_tested(decision)), ""]
-    lines += [f"{escape(decision.headline)}.", "", f"Runs: {counts}.", ""]
+    lines += [f"{escape(decision.headline + describe_damage(decision))}.", "", f"Runs: {counts}.", ""]
     if decision.failures:
         lines += render_section("Failures", render_failure_table(decision.failures))
     for number, failure in enumerate(decision.listed_failures, 1):
@@ -37,8 +39,17 @@ def render_gate_report(
     lines += [line for notice in decision.notices for line in (f"{escape(notice)}.", "")]
     if artefact and decision.failures:
         lines += [f"The artefact {escape(artefact)} has an image of each, and the pages of all runs.", ""]
+    lines += render_warnings(decision.warnings)
     lines += render_section("Checks", render_table(["check", "verdict", "reason"], list_findings(decision)))
     return "\n".join(lines)
+
+
+def render_warnings(groups: Sequence[WarningGroup]) -> list[str]:
+    """Return the sections with the new warnings, and a line that names the accepted warnings."""
+    lines = []
+    for table in build_warning_tables(groups):
+        lines += render_section(table.title, render_table(table.columns, table.rows))
+    return lines + [line for text in describe_other_warnings(groups) for line in (f"{escape(text)}.", "")]
 
 
 def render_comparison(before: str, after: str, comparison: Comparison) -> str:

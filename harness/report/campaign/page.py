@@ -26,6 +26,7 @@ from splitbrain.harness.report.campaign.text import (
     explain_verdict,
     list_findings,
 )
+from splitbrain.harness.report.campaign.warnings import build_warning_tables
 from splitbrain.harness.report.coverage import build_point_tables, describe_campaign_coverage, format_notes
 from splitbrain.harness.report.html import (
     Table,
@@ -108,6 +109,7 @@ def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: 
     for title, failures in (("New failures", comparison.new), ("Known failures", comparison.known)):
         yield render_section(title, *(_render_failure(one, history, url_for) for one in list_failures(failures)))
     yield render_section("Missing", _render_list(history.completeness.planned.missing))
+    yield from (_render_warnings(table, url_for) for table in build_warning_tables(decision.warnings))
     yield render_section("All runs", _render_matrix(history.completeness.definition.cells, rows, url_for))
     yield _render_changes(history, url_for)
     yield (
@@ -121,6 +123,18 @@ def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: 
     yield render_section("The slowest runs", _render_slowest_runs(rows, axes, url_for))
     yield render_section("Seeds with changing verdicts", _render_flaky_tests(history, url_for))
     yield render_table_section(Table("Checks of the gate", ("check", "verdict", "reason"), list_findings(decision)))
+
+
+def _render_warnings(table: Table, url_for: Link) -> str:
+    """Render a table of warnings. A cell after the advice names a run, and links to its page."""
+    rows = [
+        [
+            *map(escape_html, (count, message, advice)),
+            *(f'<a href="{escape_html(url_for(run))}">{escape_html(run.rpartition("/")[2])}</a>' for run in runs),
+        ]
+        for count, message, advice, *runs in table.rows
+    ]
+    return render_section(table.title, render_table(table.columns, rows))
 
 
 def _render_failure(failure: ListedFailure, history: CampaignHistory, url_for: Link) -> str:
@@ -248,8 +262,15 @@ def _render_matrix(cells: Sequence[Cell], rows: Sequence[Row], url_for: Callable
     runs: defaultdict[tuple[str, str], list[Row]] = defaultdict(list)
     for row in rows:
         runs[_format_axes(row.cell, row_axes), _format_axes(row.cell, column_axes)].append(row)
+    planned = {(_format_axes(cell, row_axes), _format_axes(cell, column_axes)) for cell in cells}
+
+    def render(name: str, column: str) -> str:
+        if runs[name, column]:
+            return _render_cell(runs[name, column], url_for)
+        return '<span class="note">no runs</span>' if (name, column) in planned else ""
+
     lines = [
-        [escape_html(name), *(_render_cell(runs[name, column], url_for) for column in columns)]
+        [escape_html(name), *(render(name, column) for column in columns)]
         for name in dict.fromkeys(_format_axes(cell, row_axes) for cell in cells)
     ]
     return _LEGEND + render_table(("", *(column or "runs" for column in columns)), lines)

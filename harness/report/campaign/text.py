@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.decision import GateDecision, join_truncated
 from splitbrain.harness.campaign.summary import RunSummary, Summary
+from splitbrain.harness.report.campaign.warnings import render_warning_lines
 from splitbrain.harness.report.coverage import describe_campaign_coverage, format_lines
 from splitbrain.harness.safety.escape import short, terminal
 from splitbrain.harness.stored_runs.row import MAX_POINT_LENGTH, Row
@@ -18,12 +20,13 @@ _MAX_NAMES_SHOWN = 20
 
 
 def render_summary(summary: Summary, with_failures: bool = True) -> list[str]:
-    """Return the lines for each kind of failure, crashes, missing runs, the coverage and the counts.
+    """Return the lines for each kind of failure and of warning, crashes, missing runs, the coverage and the counts.
 
-    `format_verdict_line` renders the verdict.
+    Without `with_failures`, the warnings are left to the gate too. `format_verdict_line` renders the verdict.
     """
     groups = _group_by_signature(summary.runs) if with_failures else []
     failures = [line for signature, runs in groups for line in _render_failure(signature, runs)]
+    failures += render_warning_lines(summary.warnings) if with_failures else []
     crashes = [f"{run.ended}: {run.run}" for run in summary.runs if run.verdict == "crash"][:_MAX_CRASHES_SHOWN]
     missing = [f"missing        {line}" for line in summary.missing[:_MAX_MISSING_SHOWN]]
     if len(summary.missing) > _MAX_MISSING_SHOWN:
@@ -59,7 +62,7 @@ def explain_verdict(summary: Summary) -> str:
 
 
 def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence[str]] = {}) -> list[str]:
-    """Render the failures, the findings and the decision. `shrunk` maps runs to their shrunk timelines."""
+    """Render the failures, warnings, findings and decision. `shrunk` maps runs to their shrunk timelines."""
     failures = [
         line
         for failure in decision.listed_failures
@@ -79,8 +82,15 @@ def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence
     known_note = f"; {known} known failures" if known else ""
     unmet = [finding.check for finding in decision.findings if finding.verdict is not Verdict.VALID]
     unmet_note = f"; not met: {', '.join(unmet)}" if unmet else ""
-    last = f"gate {status}: {name}: {decision.headline}{known_note}{unmet_note}"
-    return list(map(terminal, [describe_tested(decision), *failures, *unused, *findings, last]))
+    last = f"gate {status}: {name}: {decision.headline}{known_note}{describe_damage(decision)}{unmet_note}"
+    warnings = render_warning_lines(decision.warnings)
+    return list(map(terminal, [describe_tested(decision), *failures, *unused, *warnings, *findings, last]))
+
+
+def describe_damage(decision: GateDecision) -> str:
+    """Return a clause for the headline if new warnings may mean damage, since many read no other line."""
+    count = sum(group.may_be_damage and not group.known for group in decision.warnings)
+    return f"; {count} new {pluralize('warning', count)} may mean damage" if count else ""
 
 
 def list_findings(decision: GateDecision) -> list[tuple[str, str, str]]:

@@ -112,13 +112,14 @@ def _advise_on_deletes(test: Test, system: System, workload: Workload) -> str:
         return _advise_on_revision(test)
     if not system.can_delete:
         return "remove `can_delete` from the adapter or the Compose section"
-    advice = "give the client `erase(key)` for registers, or `remove(key, element)` for sets"
-    return advice if workload.varies_data else f"add the workload register or set, and {advice}"
+    if not workload.varies_data:
+        return "add the workload register or set"
+    return "give the client `erase(key)` for registers, or `remove(key, element)` for sets"
 
 
 def _advise_on_sizes(test: Test, workload: Workload) -> str:
     if not test.behaviour.varies_data:
         return _advise_on_revision(test)
-    advice = "set `max_value_bytes` in the adapter or the Compose section if the client can store strings"
-    has_registers = isinstance(workload, Register) and workload.varies_data
-    return advice if has_registers else f"add the workload register, and {advice}"
+    if not (isinstance(workload, Register) and workload.varies_data):
+        return "add the workload register"
+    return "set `max_value_bytes` in the adapter or the Compose section if the client can store strings"

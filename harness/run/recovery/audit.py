@@ -229,7 +229,8 @@ class _Audit:
         attempt = self._attempt
         if not await self._may_overwrite(replicas):
             problem = "no old keys were updated, since that could hide whether their replicas converge"
-            self._outcomes.append(Obligation(topic=OLD_KEY, outcome=NOT_TRIED, problem=problem))
+            advice = "raise `convergence_s` if the replicas need longer"
+            self._outcomes.append(Obligation(topic=OLD_KEY, outcome=NOT_TRIED, problem=problem, advice=advice))
             return
         stored = self._workload.list_stored_keys(subject.keys.list_events())
         stored = list(filterfalse(self._unserved_keys.__contains__, stored))

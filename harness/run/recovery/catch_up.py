@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.checks.findings import MISSING_DATA_RULE, doubt_order
-from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, OLD_KEY, Obligation
+from splitbrain.harness.checks.obligations import CATCH_UP, FAILED, MET, NOT_TRIED, OLD_KEY, Evidence, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.clock import LAST_TRIES_S
@@ -165,7 +165,8 @@ class CatchUp:
             return met
         key = next((key for key in lagging if self._is_certain(key, node)), (lagging or behind[node])[0])
         if node not in behind or node in self._replicas.find_errors(behind[node][0]):
-            return replace(met, outcome=NOT_TRIED, problem=f"{node} had not caught up, but did not have to serve")
+            problem = f"{node} had not caught up, but did not have to serve"
+            return replace(met, outcome=NOT_TRIED, problem=problem, evidence=Evidence(node=node))
 
         # If replicas only differ, any of them may be the replica that is behind.
         changed_s = self._changed_s.get(node, 0) if lagging else max(self._changed_s.values(), default=0)

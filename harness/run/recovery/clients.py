@@ -32,4 +32,5 @@ def report_silent_nodes(subject: Subject, since_ns: int, absent: Collection[Node
     if not silent:
         return Findings()
     message = f"no client of {', '.join(silent)} succeeded after the faults, so recovery is not confirmed"
-    return Findings(gaps=(Gap(Effect.WARN, SILENT, message, "define `status` to tell a follower from a broken node"),))
+    advice = "define `status` to tell a follower from a broken node"
+    return Findings(gaps=(Gap(Effect.WARN, SILENT, message, advice, may_be_damage=True),))

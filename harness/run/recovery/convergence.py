@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import NEMESIS, Event, History, Key
 from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.findings import Findings, report_unconfirmed
+from splitbrain.harness.checks.findings import Findings, report_suspicious
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
 from splitbrain.harness.run.recovery.attempts import Attempt
@@ -69,7 +69,7 @@ async def read_if_needed(subject: Subject, attempt: Attempt, replicas: ReplicaRe
         return Findings()
     owing = tuple(node for node, keys in failed.items() if _owes_final_read(subject, node, keys))
     findings = Findings(without_final_reads=owing)
-    return findings + report_unconfirmed(f"some final reads failed at {', '.join(failed)}")
+    return findings + report_suspicious("final reads", f"some final reads failed at {', '.join(failed)}", min(failed))
 
 
 def _owes_final_read(subject: Subject, node: Node, keys: Sequence[Key]) -> bool:

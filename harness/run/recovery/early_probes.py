@@ -23,6 +23,7 @@ from splitbrain.harness.checks.findings import (
     report_unserved,
 )
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
+from splitbrain.harness.checks.obligations import ANY_NODE, NEVER_SERVED_ADVICE, ONE_NODE, READS
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
@@ -77,7 +78,7 @@ def _report_nodes_without_clients(subject: Subject, has_failed: bool) -> Finding
     unasked = [node for node in subject.test.nodes if node not in subject.test.client_nodes]
     if not unasked:
         return Findings()
-    findings = report_unconfirmed(f"no client belongs to {', '.join(unasked)}", "use --concurrency 1n or more")
+    findings = report_unconfirmed(READS, f"no client belongs to {', '.join(unasked)}", "use --concurrency 1n or more")
     may_need_leader = subject.successes.kinds != subject.successes.shared_kinds
     return findings + report_doubt(str(findings.gaps[0]) if has_failed and may_need_leader else None)
 
@@ -175,7 +176,9 @@ class _Probes:
             if kind == self._delete_kind:
                 await self._seek_first_success(kind)
             if kind not in self._subject.successes.kinds:
-                findings += report_unconfirmed(f"{kind} has never succeeded, so its recovery is not confirmed")
+                findings += report_unconfirmed(
+                    ANY_NODE, f"{kind} has never succeeded, so its recovery is not confirmed", NEVER_SERVED_ADVICE
+                )
                 continue
             errors = await self._retry(kind, attempt)
             if errors is None:
@@ -245,7 +248,12 @@ class _Probes:
         failed = [node for node in owing if node in errors]
         if not failed or (failed != owing and not self._list_required(kind)):
             untried = ", ".join(node for node in owing if node not in errors)
-            return report_unconfirmed(f"{kind} was not tried at {untried}, since no key could be prepared for it")
+            return report_unconfirmed(
+                ONE_NODE,
+                f"{kind} was not tried at {untried}, since no key could be prepared for it",
+                "look for the cause in the logs",
+                may_be_damage=True,
+            )
 
         # Followers may only say that they do not lead, so quote the node that served last.
         witness = next(node for node in self._list_owing(kind) if node in errors)

@@ -7,7 +7,8 @@ from itertools import count
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.coverage import describe_last_error
-from splitbrain.harness.checks.findings import FailedAudit, Findings, Lag, doubt_order, report_unconfirmed
+from splitbrain.harness.checks.findings import FailedAudit, Findings, Lag, doubt_order, report_suspicious
+from splitbrain.harness.checks.obligations import CATCH_UP, READS
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.clock import Timer
@@ -77,14 +78,16 @@ class _Retries:
         """Report what may be damage, although the rules allow it."""
         findings = Findings()
         if behind := ", ".join(sorted(self._behind)):
-            findings += report_unconfirmed(f"{behind} had not caught up, but did not have to serve")
+            findings += report_suspicious(
+                CATCH_UP, f"{behind} had not caught up, but did not have to serve", min(self._behind)
+            )
         if self._failure is not None:
             return findings
         for node in sorted(self._replicas.serving_nodes):
             if keys := self._list_abandoned_keys(node):
                 problem = f"{node} did not read {len(keys)} of the keys that it had served before"
                 example = f"{name_key(self._subject, keys[0])} ({short(self._replicas.find_errors(keys[0])[node])})"
-                findings += report_unconfirmed(f"{problem}, such as {example}")
+                findings += report_suspicious(READS, f"{problem}, such as {example}", node)
         return findings
 
     def _list_abandoned_keys(self, node: Node) -> list[Key]:

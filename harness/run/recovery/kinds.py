@@ -15,6 +15,7 @@ from splitbrain.harness.checks.obligations import (
     EVERY_KEY,
     FAILED,
     MET,
+    NEVER_SERVED_ADVICE,
     NEW_KEY,
     NOT_TRIED,
     OLD_KEY,
@@ -191,9 +192,10 @@ class _OfKind(OpenObligation):
     async def conclude(self, has_failed: bool) -> Obligation | None:
         if not has_failed:
             return Obligation(topic=self.topic, outcome=MET, kind=self._kind, nodes=self._list_servers(), keys=1)
-        if not self._last_refusals.are_conclusive:
-            return self.leave_untried(f"{self._kind} was not tried at {self._place}, since no key could be prepared")
         evidence = gather_for_nodes(self._subject, self._refusals)
+        if not self._last_refusals.are_conclusive:
+            problem = f"{self._kind} was not tried at {self._place}, since no key could be prepared"
+            return replace(self.leave_untried(problem), evidence=evidence)
         return self._describe_failure(replace(self.leave_untried(), outcome=FAILED, evidence=evidence))
 
     def _list_servers(self) -> tuple[Node, ...]:
@@ -235,7 +237,8 @@ class _NeverServed(_AtAnyNode):
 
     async def conclude(self, has_failed: bool) -> Obligation | None:
         if has_failed:
-            return self.leave_untried(f"{self._kind} has never succeeded, so its recovery is not confirmed")
+            problem = f"{self._kind} has never succeeded, so its recovery is not confirmed"
+            return replace(self.leave_untried(problem), advice=NEVER_SERVED_ADVICE)
         return await super().conclude(has_failed)
 
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.checkers.history.display import format_key
-from splitbrain.harness.checks.findings import MISSING_DATA_RULE
+from splitbrain.harness.checks.findings import MISSING_DATA_RULE, advise_on_log
 from splitbrain.harness.checks.obligations import FAILED, LEADER, MET, NOT_TRIED, Evidence, Obligation
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node
@@ -30,6 +30,8 @@ _MAX_THREADS = 4
 _KEYS_AT_ENDS = 8
 """So many of the oldest and the newest keys are read first."""
 _NEAR_FAULT_NS = 500_000_000
+
+MORE_RUNS_ADVICE = "run more seeds, so that each node gets its turn"
 
 _FIRST_ANSWER_S = 2.0
 """How long a new leader is asked for its first answer. The time for the keys begins only after that answer."""
@@ -108,11 +110,12 @@ class LeaderReads:
         self._find_missing = self._subject.audited.expect_updates(self._subject.keys.list_events())
         with self._subject.recorder.probing(), self._subject.avoid_overload():
             if not await self._wait_for_answer(leader):
-                return Reading(report_unread(leader, "it answered no read"), is_silent=True)
+                unread = report_unread(leader, "it answered no read", advise_on_log(leader))
+                return Reading(replace(unread, evidence=Evidence(node=leader)), is_silent=True)
             await self._read_and_retry(leader)
             lag = await self._wait_until_caught_up(leader)
         if not await self._leads(leader):
-            return Reading(report_unread(leader, "it did not stay the leader"))
+            return Reading(report_unread(leader, "it did not stay the leader", MORE_RUNS_ADVICE))
         if lag is not None:
             return Reading(lag)
         return Reading(self._report_met(leader), self._errors, frozenset(self._states))
@@ -217,7 +220,7 @@ class LeaderReads:
         return Obligation(topic=LEADER, outcome=MET, nodes=(leader,), keys=len(self._states), problem=problem)
 
 
-def report_unread(node: Node, reason: str, advice: str = "") -> Obligation:
+def report_unread(node: Node, reason: str, advice: str) -> Obligation:
     """Return the obligation of a node whose keys were not read while it led."""
     problem = f"the keys were not read with {node} as the leader: {reason}"
     return Obligation(topic=LEADER, outcome=NOT_TRIED, nodes=(node,), problem=problem, advice=advice)
@@ -242,6 +245,5 @@ def _report_refusal(reading: Reading) -> Obligation:
         outcome=FAILED,
         if_failed="warning",
         problem=f"{role}, {leader} refused {len(reading.refused)} of the keys{example}",
-        advice=f"see {leader}/node.log",
         evidence=Evidence(key=key, node=leader, error=error),
     )

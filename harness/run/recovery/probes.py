@@ -104,6 +104,8 @@ class Probes:
         """The keys that have met the obligation of a sample. A key may be in several samples, and counts once."""
         self.has_created_key = False
         """Whether a new key has accepted an update."""
+        self.has_ignored_delete = False
+        """Whether a key has still held data when it was read after a probe's delete."""
         self.blamed_nodes: set[Node] = set()
         """The replicas that have failed an obligation of their own."""
         self.refused_reads: dict[tuple[Node, Key], RefusedRead] = {}
@@ -292,6 +294,7 @@ class Probes:
             self._known.add(key)
         elif key not in self._states:
             self._states[key] = await self._read_anywhere(read_kind, key, node, this)
+            self.has_ignored_delete |= key in self.deleted_keys and self._states[key] is not None
         return self._states[key]
 
     async def _read_anywhere(self, read_kind: str, key: Key, preferred: Node, this: Try) -> object:

@@ -271,7 +271,7 @@ class _ExpectedReads(_RefusedReads):
     def _describe_failure(self, failure: Obligation) -> Obligation:
         name = name_key(self._subject, self._keys[0])
         problem = f"{self._node} did not read {name}, which is damage unless the key belongs to other nodes"
-        return replace(failure, problem=problem, advice=f"see {self._node}/node.log", if_failed="warning")
+        return replace(failure, problem=problem, if_failed="warning")
 
 
 def summarize_reads(subject: Subject, replicas: ReplicaReads, nodes: Sequence[Node]) -> list[Obligation]:

@@ -245,7 +245,8 @@ class _Retries:
         if skipped := self._skip_after_failure(obligation, failures):
             return skipped
         if not self._tries[obligation] and not has_time:
-            return obligation.leave_untried("there was no time to update the whole sample of old keys")
+            untried = obligation.leave_untried("there was no time to update the whole sample of old keys")
+            return replace(untried, advice="raise --recovery-timeout")
 
         is_delayed = self._is_delayed_by_failure(obligation)
         if not await self._try_alone(obligation):

@@ -198,9 +198,10 @@ class _OnKey(OpenObligation):
         if not has_failed:
             return self._report_success()
         name = name_key(self._subject, self._key)
-        if not self._last_refusals.are_conclusive:
-            return self.leave_untried(f"{self._kind} was not tried on {name}, since the key could not be prepared")
         evidence = gather_for_key(self._subject, self._key, self._refusals)
+        if not self._last_refusals.are_conclusive:
+            problem = f"{self._kind} was not tried on {name}, since the key could not be prepared"
+            return replace(self.leave_untried(problem), evidence=evidence)
         failure = replace(self.leave_untried(), outcome=FAILED, rule=self._choose_rule(), evidence=evidence)
         if self._topic == NEW_KEY:
             return await self._explain_new_key(failure)
@@ -235,7 +236,9 @@ class _OnKey(OpenObligation):
         if not await self._has_quota():
             return replace(failure, problem=problem, advice=self._quota_advice)
         problem += ", but a deleted key can be written again, so a quota seems to be used up"
-        return replace(failure, problem=problem, advice=self._quota_advice, if_failed="warning")
+        warning = replace(failure, problem=problem, advice=self._quota_advice, if_failed="warning")
+        # A delete that had no effect has made no room, so the key may be refused without any quota.
+        return replace(warning, is_blocked=self._probes.has_ignored_delete)
 
     async def _has_quota(self) -> bool:
         """Return whether a delete makes room for the key. If no new key is accepted, room for itself is enough."""

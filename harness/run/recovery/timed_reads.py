@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from random import Random
 
 from splitbrain.checkers.history import Event, Key
-from splitbrain.harness.checks.obligations import FAILED, NOT_TRIED, READS, Obligation
+from splitbrain.harness.checks.obligations import FAILED, MORE_TIME_ADVICE, NOT_TRIED, READS, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.catch_up import CatchUp
@@ -175,4 +175,4 @@ def _list_readers(probes: Probes) -> list[Node]:
 def _leave_untried(nodes: Sequence[Node]) -> Obligation:
     problem = f"too few keys were read through {', '.join(nodes)} within the recovery timeout"
     problem += " to confirm that the keys were served in time"
-    return Obligation(topic=READS, outcome=NOT_TRIED, nodes=tuple(nodes), problem=problem)
+    return Obligation(topic=READS, outcome=NOT_TRIED, nodes=tuple(nodes), problem=problem, advice=MORE_TIME_ADVICE)

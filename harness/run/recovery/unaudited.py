@@ -29,12 +29,13 @@ _NOT_AUDITED = (
     "the custom workload takes no part in audits, so it is not confirmed that every kind of operation succeeds again, "
     "or that every node has every key"
 )
+_AUDIT_ADVICE = "run a built-in workload too"
 
 
 def report_missing_audit(subject: Subject) -> Findings:
     """Report a gap if the test has audits, but its workload cannot take part."""
     is_missing = subject.test.behaviour.audit != "never" and subject.audited_workload is None
-    return report_unconfirmed(_NOT_AUDITED) if is_missing else Findings()
+    return report_unconfirmed("custom workload", _NOT_AUDITED, _AUDIT_ADVICE) if is_missing else Findings()
 
 
 async def call_roll(subject: Subject, attempt: Attempt) -> Findings:

@@ -12,8 +12,8 @@ from functools import partial
 from itertools import count
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.findings import Findings, report_obligations, report_unconfirmed
-from splitbrain.harness.checks.obligations import MORE_TIME_ADVICE, NOT_TRIED, READS, Obligation
+from splitbrain.harness.checks.findings import Findings, report_obligations, report_suspicious
+from splitbrain.harness.checks.obligations import MORE_TIME_ADVICE, NOT_TRIED, READS, Evidence, Obligation
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
@@ -108,10 +108,13 @@ async def read_by_updating(subject: Subject, attempt: Attempt, nodes: Sequence[N
         updated_keys=frozenset(updated.intersection(subject.audited.preloaded_keys)),
         left_out=frozenset(remaining if clients.now_s() >= timer.deadline_s else ()),
     )
-    skipped = _describe_skipped_nodes(subject, nodes, working) if keys else None
+    skipped = sorted({*nodes, *_list_replicas(subject)}.difference(working)) if keys else []
+    problem = f"because of errors, not every {subject.workload.unit} was looked at through {', '.join(skipped)}"
     if not subject.test.behaviour.has_obligations:
-        return findings + report_unconfirmed(skipped) if skipped else findings
-    untried = [Obligation(topic=READS, outcome=NOT_TRIED, problem=skipped)] if skipped else []
+        return findings + report_suspicious(READS, problem, skipped[0]) if skipped else findings
+    untried = []
+    if skipped:
+        untried.append(Obligation(topic=READS, outcome=NOT_TRIED, problem=problem, evidence=Evidence(node=skipped[0])))
     if findings.left_out:
         problem = f"there was no time to read {len(findings.left_out)} of {len(keys)} keys through every node"
         untried.append(Obligation(topic=READS, outcome=NOT_TRIED, problem=problem, advice=MORE_TIME_ADVICE))
@@ -124,13 +127,6 @@ def _list_recent_keys(subject: Subject, since_ns: int) -> set[int]:
     events = subject.keys.list_events()
     recent = [event for event in events if event.time > since_ns or event.key in workload.preloaded_keys]
     return {event.key for event in recent if isinstance(event.key, int) and workload.shows_success(event)}
-
-
-def _describe_skipped_nodes(subject: Subject, answering: Sequence[Node], working: Sequence[Node]) -> str | None:
-    skipped = ", ".join(sorted({*answering, *_list_replicas(subject)}.difference(working)))
-    if not skipped:
-        return None
-    return f"because of errors, not every {subject.workload.unit} was looked at through {skipped}"
 
 
 def _list_replicas(subject: Subject) -> Sequence[Node]:

@@ -60,7 +60,7 @@ def test_a_later_round_does_not_take_back_a_failure(findings, verdict):
 @pytest.mark.parametrize(
     ("findings", "topic"),
     [
-        (report_unconfirmed("n2 did not read a key"), "audit"),
+        (report_unconfirmed("reads", "n2 did not read a key", ""), "audit"),
         (Findings(left_out=frozenset([0])), "audit"),
         (Findings(damaged=frozenset(["n2"])), "damage"),
         (Findings(gaps=(Gap(Effect.WARN, "a new stage", "why"),)), "a new stage"),
@@ -72,15 +72,15 @@ def test_a_later_round_does_not_take_back_a_warning(findings, topic):
 
 
 def test_a_warning_from_after_the_rounds_names_no_round():
-    closing = Recovery(findings=report_unconfirmed("why"), round_number=3, follows_rounds=True)
+    closing = Recovery(findings=report_unconfirmed("reads", "why", ""), round_number=3, follows_rounds=True)
     (gap,) = merge_recovery_gaps([closing, Recovery(round_number=3)])
     assert "why" in gap.message
     assert "3" not in gap.message
 
 
 def test_the_stored_audit_has_what_any_round_could_not_confirm():
-    both = report_unconfirmed("in both")
-    results = judge_rounds(both + report_unconfirmed("early") + Findings(left_out=frozenset([0])), both)
+    both = report_unconfirmed("reads", "in both", "")
+    results = judge_rounds(both + report_unconfirmed("reads", "early", "") + Findings(left_out=frozenset([0])), both)
     assert results.audit.unconfirmed == ["in both", "in round 1, early"]
     assert results.audit.left_out == 1
 

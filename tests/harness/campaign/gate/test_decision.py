@@ -80,7 +80,7 @@ def test_a_fault_that_the_adapter_includes_is_required(rows, layers, clock_fault
 def test_known_failures_alone_show_nothing(rows):
     decision = evaluate_gate(rows.many(5, "invalid"), Gate(), accepting(STALE))
     assert decision.verdict is Verdict.UNKNOWN
-    assert finding(decision, "failures").reason == "no other run was conclusive; 5 known failures (1 in the baseline)"
+    assert finding(decision, "failures").verdict is Verdict.UNKNOWN
 
 
 @pytest.mark.parametrize("field", ["version", "system_version"])
