@@ -324,7 +324,9 @@ class Outcome:
     @property
     def row(self):
         """The run as a gate sees it. Flaws are settings here, but they stand for versions of one system."""
-        return replace(read_run_row(self.run.directory.parent, self.run.directory), cell=Cell(env="sim", system="store"))
+        return replace(
+            read_run_row(self.run.directory.parent, self.run.directory), cell=Cell(env="sim", system="store")
+        )
 
     def rate_report(self, harms):
         """Return the `Severity` with which the run reports one of these harms."""

@@ -252,7 +252,9 @@ class _Retries:
         if not await self._try_alone(obligation):
             return obligation.leave_untried()
         outcome = await obligation.conclude(has_failed=obligation not in self._done)
-        return _block(obligation) if is_delayed and outcome is not None and outcome.outcome == MET else outcome
+        if is_delayed and outcome is not None and outcome.outcome == MET:
+            return replace(outcome, outcome=NOT_TRIED, is_blocked=True)
+        return outcome
 
     def _repeats_failure(self, obligation: OpenObligation) -> bool:
         return any(map(obligation.repeats, self._attempt.failures))

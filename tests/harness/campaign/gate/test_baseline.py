@@ -223,3 +223,24 @@ def test_a_dirty_read_of_a_concurrent_write_is_accepted_under_its_other_names(fa
     assert accept(failed(other)).accepts(failed(dirty), dirty) == is_accepted
     assert bool(compare_campaigns([failed(other)], [failed(dirty)]).new) != is_accepted
     assert not accept(failed(dirty)).accepts(failed(other), other)
+
+
+@pytest.mark.parametrize(
+    ("rule", "is_accepted"),
+    [
+        ("erase no longer succeeds at a node", True),
+        ("erase no longer succeeds on a key", False),
+        ("a size of value is no longer accepted", False),
+    ],
+)
+def test_an_earlier_baseline_accepts_the_kinds_that_its_audits_left_untried(rows, tmp_path, rule, is_accepted):
+    first, further = Signature("recovery", "write no longer succeeds at a node"), Signature("recovery", rule)
+    current = baseline.write_baseline(
+        tmp_path / "known.json", [rows("invalid", signature=first, legacy_signatures=(first,))]
+    )
+    earlier = msgspec.structs.replace(current, every_kind=False)
+    both = rows("invalid", signature=first, signatures=(first, further), legacy_signatures=(first,))
+    assert earlier.accepts(both, further) == is_accepted
+    assert not earlier.accepts(rows("invalid", signature=further, legacy_signatures=(further,)), further)
+    assert not current.accepts(both, further)
+    assert baseline.write_baseline(tmp_path / "known.json", [both], earlier).accepts(both, further)

@@ -8,6 +8,7 @@ import pytest
 
 from splitbrain.harness.campaign.plan.schema import Keep
 from splitbrain.harness.campaign.prune.retention import Retention
+from splitbrain.harness.gaps import WarningRow
 from support.campaigns import save_rows
 
 KILOBYTE = 1000
@@ -95,3 +96,10 @@ def test_what_a_killed_campaign_had_begun_to_delete_is_deleted(tmp_path, rows, e
     Retention(tmp_path, Keep(), print).add(row)
     assert not (tmp_path / row.run / "history.jsonl").exists()
     assert results(tmp_path, row)
+
+
+@pytest.mark.parametrize("may_be_damage", [True, False])
+def test_a_valid_run_stays_whole_if_a_warning_may_mean_damage(tmp_path, rows, ended, may_be_damage):
+    row = ended(rows(warning_details=(WarningRow("audit: reads failed", may_be_damage, "n2 refused a key"),)))
+    Retention(tmp_path, Keep(), print).add(row)
+    assert whole(tmp_path, row) == may_be_damage
