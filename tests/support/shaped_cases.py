@@ -21,17 +21,10 @@ from functools import cache
 from pathlib import Path
 from random import Random
 
-from msgspec.structs import replace
-
-from splitbrain.harness.campaign.gate.baseline import write_baseline
-from splitbrain.harness.campaign.gate.decision import evaluate_gate
-from splitbrain.harness.campaign.plan.schema import Gate
 from splitbrain.harness.checks import obligations
 from splitbrain.harness.checks.audit import AUDIT
 from splitbrain.harness.definition.revisions import LATEST
 from splitbrain.harness.run.recovery.audit import LATE_UPDATES
-from splitbrain.harness.stored_runs.jobs import Cell
-from splitbrain.harness.stored_runs.verification import read_run_row
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import Run, run_case
 from splitbrain.harness.workloads import WORKLOADS
@@ -321,13 +314,6 @@ class Outcome:
         """The losses that the workload's own operations may have covered up."""
         return self.taken.keys() - self.harms
 
-    @property
-    def row(self):
-        """The run as a gate sees it. Flaws are settings here, but they stand for versions of one system."""
-        return replace(
-            read_run_row(self.run.directory.parent, self.run.directory), cell=Cell(env="sim", system="store")
-        )
-
     def rate_report(self, harms):
         """Return the `Severity` with which the run reports one of these harms."""
         if self.run.verdict != "valid":
@@ -402,12 +388,6 @@ def _fits(obligation, access):
         return False
     fits_nodes = not nodes or access.node in nodes
     return fits_nodes and obligation.kind in ("", access.kind) and evidence.key in (None, access.key)
-
-
-def apply_gate(outcome, accepted):
-    """Return the gate's decision on the run, under a baseline that was written from the `accepted` run."""
-    baseline = write_baseline(accepted.run.directory / "baseline.json", [accepted.row])
-    return evaluate_gate([outcome.row], Gate(), baseline)
 
 
 # -- by hand

@@ -20,6 +20,7 @@ from hypothesis import strategies as st
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.run.final_phase import FinalPhase
 from support import shaped_cases as cases
+from support.gated_runs import apply_gate
 from support.shaped_cases import CELLS, PLAIN, STORING_WORKLOADS, Case, Severity, play
 from support.shaped_rules import DEFECTS, HANDICAPS, LATE_KEYS, SHAPES
 
@@ -52,14 +53,13 @@ def check_added_flaw(case, flaw, directory):
 
 
 def check_accepted_flaw(case, flaw, directory):
-    """Assert the fourth law for a baseline that accepts the failures of the case. Return the decision on both flaws."""
+    """Assert the fourth law for a baseline that accepts the failures of the case."""
     accepted = play(case, directory)
     alone = play(replace(case, flaws=(flaw,)), directory)
     both = play(replace(case, flaws=(*case.flaws, flaw)), directory)
-    decision = cases.apply_gate(both, accepted)
-    if cases.apply_gate(alone, accepted).verdict == "invalid" and flaw in both.harms:
+    decision = apply_gate(both.run, accepted.run)
+    if apply_gate(alone.run, accepted.run).verdict == "invalid" and flaw in both.harms:
         assert not decision.passed, f"the gate has passed: {both}\nalthough this fails it: {alone}"
-    return decision
 
 
 # -- the matrix
@@ -151,6 +151,20 @@ def draw_pairs_of_defects(draw):
     accepted, other = draw(st.permutations(defects))[:2]
     is_preload_possible = case.workload != "bank" and not {"quota", "declared-quota"} & set(case.shapes)
     return replace(case, flaws=(accepted,), preload=case.preload if is_preload_possible else 0), other
+
+
+@needs_simulator
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "flaw"),
+    [
+        ("scan/declared-quota/dead-replica fault=pause moment_s=2.0 work_s=3 concurrency=9 seed=74", "deletes-ignored"),
+        # A key whose delete was ignored can be written again, which looks like a quota.
+        ("register/followers-hang+partial/deletes-ignored moment_s=0.0 work_s=3 concurrency=12 seed=70", "no-new-keys"),
+    ],
+)
+def test_an_accepted_failure_hides_no_other_in_a_sample(tmp_path, name, flaw):
+    check_accepted_flaw(Case.parse(name), flaw, tmp_path)
 
 
 @needs_simulator
