@@ -13,6 +13,7 @@ from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.checks.findings import Findings, Recovery, add_findings
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.outcome import combine_rounds
+from splitbrain.harness.checks.recovery import describe_failure
 from splitbrain.harness.checks.wanted import has_wanted
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.ledger import RECOVERY
@@ -85,13 +86,22 @@ class FinalPhase:
         """Whether a cluster that has failed may show more. A replica that lags must not get the time to catch up."""
         last = self._observations.after_healing[-1]
         has_answered = last.audit is not None and any(last.audit.keys_by_node.values())
-        return self._continues and has_answered and last.findings.lag is None and not self._healing.has_unhealed_fault
+        is_possible = has_answered and last.findings.lag is None and not self._healing.has_unhealed_fault
+        return self._continues and is_possible and not self._has_wanted_recovery_failure()
+
+    def _has_wanted_recovery_failure(self) -> bool:
+        wanted = self._test.look_for
+        if not wanted:
+            return False
+        events = self._session.recorder.peek()
+        checks = (describe_failure(self._test, recovery, events) for recovery in self._observations.after_healing)
+        return any(check is not None and has_wanted(wanted, {RECOVERY: check}) for check in checks)
 
     def may_continue_after_failure(self) -> bool:
         """Return whether the closing steps can find further failures, without harm to the evidence of the first."""
-        if not self._continues or not (self.has_recovered or self._can_be_examined_again):
-            return False
-        return not self._stops_at_violation(max_events=math.inf)
+        # A test that looks for one failure, and whose cluster has recovered, has only stopped if it found that failure.
+        is_possible = not self._test.look_for if self.has_recovered else self._can_be_examined_again
+        return self._continues and is_possible and not self._stops_at_violation(max_events=math.inf)
 
     def note_untried(self, message: str) -> None:
         """Record what the run leaves out because it has failed."""

@@ -82,7 +82,8 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
     """Return the artefact of a run; a run that was killed has no results."""
     if test.draws_preload and results is not None:
         test = msgspec.structs.replace(test, preload=results.preloaded)
-    if not test.closing_faults and (closing := list_closing_faults(events)):
+    closing = list_closing_faults(events)
+    if closing and not test.closing_faults and not _precedes_closing_faults(results):
         # A schedule or a scenario that is made from this test has no profile, but must look at every copy too.
         test = msgspec.structs.replace(test, closing_faults=",".join(closing))
     is_real_loss = results is not None and results.names_dirty_reads and first_signature(results) in LOSSES
@@ -98,6 +99,15 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
         scenario=_join_recorded_rounds(results) or msgspec.UNSET,
         names_dirty_reads=is_real_loss or msgspec.UNSET,
     )
+
+
+def _precedes_closing_faults(results: Results | None) -> bool:
+    """Return whether the run had all of its failures before its closing faults, so that a replay needs none."""
+    if results is None or not results.failed_checks:
+        return False
+    first_s = min((row.begin for row in results.faults if row.is_closing), default=0)
+    periods = [failure.period for check in results.failed_checks.values() for failure in check.failures]
+    return all(period is not None and period.end_s < first_s for period in periods)
 
 
 def _join_recorded_rounds(results: Results | None) -> Scenario:

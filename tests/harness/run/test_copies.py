@@ -123,7 +123,8 @@ def test_damage_to_one_copy_is_found(run_store, adapter, defect, victim):
     run = run_store(adapter, defect=defect, victim=victim)
     assert_failed(run, "linearizable")
     assert_struck(run, defect, victim)
-    assert ("restart" in list_closing(run)) == (defect == "disk")
+    [restart] = [row for row in run.results.faults if row.is_closing and row.fault == "restart"]
+    assert (run.results.checks["linearizable"].failures[0].period.end_s > restart.begin) == (defect == "disk")
 
 
 @pytest.mark.slow
@@ -379,17 +380,30 @@ def test_no_crash_point_is_blamed_once_all_rounds_have_passed():
 
 
 @pytest.mark.slow
-def test_nothing_follows_a_failed_round(run_store):
+def test_the_look_follows_a_failed_round_but_a_replay_of_its_scenario_needs_none(run_store):
     run = run_store(defect="memory", victim="n1")
     assert_failed(run, "linearizable")
-    assert not list_closing(run)
+    assert "restart" in list_closing(run)
+    assert not read_artefact(run.artefact).definition.closing_faults
 
 
 @pytest.mark.slow
-def test_nothing_follows_a_violation_under_random_faults(run_store):
-    run = run_store(defect="memory", victim="n1", nemesis="restart:all", time_limit=3, closing_faults="transfer")
+@pytest.mark.parametrize("options", [{"revision": 9}, {"look_for": "linearizable"}, {"workload": "set"}])
+def test_nothing_follows_a_failed_round_if_that_is_not_wanted_or_could_undo_the_failure(run_store, options):
+    run = run_store(defect="memory", victim="n1", **options)
     assert_failed(run, "linearizable")
     assert not list_closing(run)
+    assert run.results.untried
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("revision", "looks"), [(9, False), (LATEST, True)])
+def test_the_look_follows_a_violation_under_random_faults_or_counts_as_untried(run_store, revision, looks):
+    options = {"nemesis": "restart:all", "time_limit": 3, "closing_faults": "transfer", "revision": revision}
+    run = run_store(defect="memory", victim="n1", **options)
+    assert_failed(run, "linearizable")
+    assert bool(list_closing(run)) == looks
+    assert bool(run.results.untried) != looks
 
 
 @pytest.mark.slow
