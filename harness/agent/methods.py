@@ -305,6 +305,10 @@ class Agent:
         """Return the IP addresses in the node's network namespace."""
         return find_local_addresses(self._address)
 
+    def is_port_open(self) -> bool:
+        """Return whether anything listens on the node's port."""
+        return self._port.is_open()
+
     def list_other_endpoints(self) -> list[str]:
         """See `Port.list_other_endpoints`."""
         return self._port.list_other_endpoints(self._probe_port)

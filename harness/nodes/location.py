@@ -201,6 +201,13 @@ def attach_control(location: NodeLocation, control: NodeControl) -> NodeLocation
     return copy
 
 
+def redirect_location(location: NodeLocation, address: str, port: int) -> NodeLocation:
+    """Return a copy of the location with another address and port. Its `run` still reaches the node."""
+    copy = msgspec.structs.replace(location, address=address, port=port)
+    vars(copy).update(vars(location))
+    return copy
+
+
 def to_argv(command: Argument | Sequence[Argument], *arguments: Argument) -> list[str]:
     """Return the program and arguments of a command in any form that `NodeLocation.run` accepts. Raises TypeError."""
     if isinstance(command, str) and not arguments:

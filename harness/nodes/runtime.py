@@ -158,3 +158,28 @@ class Connections(Runtime):
     def create_client(self, open_client: Callable[[Connections, Node, float], T], node: Node, timeout_s: float) -> T:
         """Return a client that `open_client`, usually the system's, creates wherever `call_adapter` runs code."""
         return open_client(self, node, timeout_s)
+
+
+class Forwarding(ABC):
+    """What applies only if connections to a node may pass through a forwarder, as those to a published port do.
+
+    A forwarder accepts every connection, even if the node does not listen.
+    """
+
+    @abstractmethod
+    def own_location(self, node: Node) -> NodeLocation:
+        """Return where the node is, with the address and port on which it has to listen."""
+
+    @abstractmethod
+    async def is_forwarded_in_vain(self, node: Node) -> bool:
+        """Return whether the node has a forwarder, and nothing listens behind it. Raises `EnvironmentFailure`."""
+
+
+def find_own_location(connections: Connections, node: Node) -> NodeLocation:
+    """Return where the node is, with its own address and port instead of those of any forwarder."""
+    return connections.own_location(node) if isinstance(connections, Forwarding) else connections.location(node)
+
+
+async def is_forwarded_in_vain(connections: Connections, node: Node) -> bool:
+    """Return whether only a forwarder accepts connections for the node. Raises `EnvironmentFailure`."""
+    return isinstance(connections, Forwarding) and await connections.is_forwarded_in_vain(node)

@@ -19,6 +19,7 @@ from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.environments.base import Capability, Deployment, Node
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.stray_data import StrayDataSearch
+from splitbrain.harness.nodes.runtime import find_own_location, is_forwarded_in_vain
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, query_status, short_repr
 from splitbrain.harness.smoke_test.cluster import Fixture
@@ -127,7 +128,10 @@ async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None
     is_up_to_client = system.client_process_pool is not None and type(system).status is System.status
     if is_up_to_client or type(system).ask_status is not System.ask_status:  # the `status` method is not used
         return (await fixture.cluster.statuses([node])).get(node)
-    return await environment.call_adapter(query_status, system, environment, node)
+    answer = await environment.call_adapter(query_status, system, environment, node)
+    if isinstance(answer, NodeStatus) and await is_forwarded_in_vain(environment, node):
+        return (await fixture.cluster.statuses([node])).get(node)  # which tells whether the forwarder has answered
+    return answer
 
 
 async def check_command(fixture: Fixture) -> str:
@@ -145,7 +149,7 @@ async def check_command(fixture: Fixture) -> str:
     last_line = await quote_exit(environment, node)
     output = f"; it last printed: {last_line}" if last_line else ""
     if code := next((ending.code for ending in await environment.unexpected_exits(node)), 0):
-        port = environment.location(node).port
+        port = find_own_location(environment, node).port
         conflict = f", and port {port} is taken by {_format_listeners(listeners)}; stop that, or set another `port`"
         raise StepFailed(f"the process of {node} exited with code {code}{conflict if listeners else ''}{output}")
     leftover = f", but {_format_listeners(listeners)} still listens on its port" if listeners else ""
@@ -171,7 +175,8 @@ async def check_kill(fixture: Fixture) -> str:
     _require_capability(fixture, Capability.KILL)
     port_use = await environment.find_port_use(node)
     if port_use.elsewhere and not port_use.listeners:  # a node without any TCP port may serve its clients over UDP
-        raise StepFailed(f"nothing listens on port {environment.location(node).port}; set `port` to the service's port")
+        port = find_own_location(environment, node).port
+        raise StepFailed(f"nothing listens on port {port}; set `port` to the service's port")
     await fixture.cluster.kill(node)
     if survivors := _format_listeners(await _find_listeners(fixture, node)):
         raise StepFailed(f"{node} was killed, but {survivors} still listens on its port; {_CHILD_HINT}")

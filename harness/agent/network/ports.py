@@ -40,16 +40,16 @@ class Port:
         self._sockets: frozenset[int] = frozenset()
         self._owners: list[ProcessState] = []
 
+    def is_open(self) -> bool:
+        """Return whether anything listens on the port. Raises OSError."""
+        return bool(self._find_sockets())
+
     def listeners(self) -> tuple[Listener, ...]:
         """Return the processes that listen on the port, each with its present state. Raises OSError.
 
         If a socket listens but no process is found for it, the result is one `Listener` with pid 0.
         """
-        sockets = frozenset(
-            inode
-            for number, address, inode in _list_listening_sockets()
-            if number == self._number and self._is_reached_at(address)
-        )
+        sockets = self._find_sockets()
         states = [read_process_state(owner.pid) for owner in self._owners]
         start_times = [state.started if state else None for state in states]
         has_same_owners = start_times == [owner.started for owner in self._owners]
@@ -89,6 +89,14 @@ class Port:
             return []
         sockets = sorted((port, str(address)) for port, address, _ in _list_listening_sockets())
         return [f"{address}:{port}" for port, address in sockets if address != _DOCKER_RESOLVER]
+
+    def _find_sockets(self) -> frozenset[int]:
+        """Return the inodes of the sockets that listen on the port."""
+        return frozenset(
+            inode
+            for number, address, inode in _list_listening_sockets()
+            if number == self._number and self._is_reached_at(address)
+        )
 
     def _is_reached_at(self, bound: IPv4Address | IPv6Address) -> bool:
         """Return whether connections to our address may reach a socket bound to `bound`; True if in doubt."""

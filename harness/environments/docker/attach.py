@@ -242,6 +242,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         await gather_all(self._create_agent(node, image) for node in self.nodes)
         await gather_all(map(self._require_unused, self.nodes))  # another run may have begun at the same time
         await self._connect_agents()
+        await gather_all(map(self._require_open_port, self.nodes))
 
     async def _require_unused(self, node: Node) -> None:
         """Raise `UsageError` if another run uses the container: each would see, and undo, the faults of the other."""
@@ -274,6 +275,12 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
                 return
         tried = " or ".join(f"{host}:{port}" for host, port in endpoints)
         raise UsageError(f"--hosts: the container {self._hosts[node]} does not answer at {tried}")
+
+    async def _require_open_port(self, node: Node) -> None:
+        """Raise `UsageError` if only the engine has answered at the container's published port."""
+        if await self.is_forwarded_in_vain(node):
+            own = self._locations[node]
+            raise UsageError(f"--hosts: the container {self._hosts[node]} does not answer at {own.address}:{own.port}")
 
     async def _create_agent(self, node: Node, image: str) -> None:
         """Create the sidecar container for the node's agent, in the network of the node's container."""

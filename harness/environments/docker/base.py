@@ -8,7 +8,10 @@ from typing import Any
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.docker import engine, execution
 from splitbrain.harness.environments.real.environment import AgentEnvironment
+from splitbrain.harness.environments.real.network import connect
 from splitbrain.harness.environments.real.rpc import Channel
+from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.runtime import Connection, Forwarding
 
 
 def agent_container(token: str, node: Node) -> str:
@@ -16,7 +19,7 @@ def agent_container(token: str, node: Node) -> str:
     return f"splitbrain-{token}-{node}"
 
 
-class EngineEnvironment(AgentEnvironment):
+class EngineEnvironment(AgentEnvironment, Forwarding):
     """An environment whose nodes are in containers.
 
     A subclass creates the agents' containers and fills `_endpoints`.
@@ -33,6 +36,20 @@ class EngineEnvironment(AgentEnvironment):
 
     def address(self, node: Node) -> tuple[str, int]:
         return self._endpoints[node]
+
+    def own_location(self, node: Node) -> NodeLocation:
+        return self._with_runner(self._locations[node])
+
+    async def is_forwarded_in_vain(self, node: Node) -> bool:
+        return self._is_published(node) and not await self._call_agent(node, "is_port_open")
+
+    async def connect(self, node: Node, timeout_s: float) -> Connection:
+        return await connect(node, self.address(node), timeout_s, is_forwarded=self._is_published(node))
+
+    def _is_published(self, node: Node) -> bool:
+        """Return whether the harness reaches the node through a port of the engine's machine."""
+        own = self._locations[node]
+        return self._endpoints[node] != (own.address, own.port)
 
     def _agent_container(self, node: Node) -> str:
         """Return the name of the container in which the node's agent runs."""

@@ -19,7 +19,7 @@ _LENGTH = struct.Struct(">I")
 _MAX_FRAME_BYTES = 64 << 20
 
 
-async def connect(node: Node, address: tuple[str, int], timeout_s: float) -> TcpConnection:
+async def connect(node: Node, address: tuple[str, int], timeout_s: float, is_forwarded: bool = False) -> TcpConnection:
     """Return a new connection to the node. Raises `ConnectFailed`."""
     host, port = address
     try:
@@ -27,19 +27,26 @@ async def connect(node: Node, address: tuple[str, int], timeout_s: float) -> Tcp
             reader, writer = await asyncio.open_connection(host, port)
     except (OSError, TimeoutError) as error:
         raise ConnectFailed(f"{node} at {host}:{port}: {str(error) or 'timed out'}") from error
-    return TcpConnection(node, reader, writer)
+    return TcpConnection(node, reader, writer, is_forwarded)
 
 
 class TcpConnection:
     """A `Connection` over TCP.
 
     A failed call closes it, because later replies could not be matched to their requests.
+
+    A forwarder cannot refuse a connection for a node that does not listen, so it accepts the connection and closes it.
+    If a connection that `is_forwarded` ends before its first reply, the error therefore says `unreachable`. The outcome
+    is still indeterminate, since a node that crashes on the request looks the same.
     """
 
-    def __init__(self, node: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def __init__(
+        self, node: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, is_forwarded: bool = False
+    ) -> None:
         self._node = node
         self._reader = reader
         self._writer = writer
+        self._has_reached_node = not is_forwarded
 
     async def call(self, frame: bytes, timeout_s: float) -> bytes:
         """Send a length-prefixed frame and return the reply. On failure, disconnect and raise `CallFailed`."""
@@ -50,10 +57,13 @@ class TcpConnection:
                 return await self._read_frame()
         except (OSError, TimeoutError, EOFError) as error:
             self.close()
-            raise CallFailed(f"{self._node}: {_describe_error(error)}") from error
+            is_refusal = not self._has_reached_node and isinstance(error, EOFError | ConnectionError)
+            problem = "unreachable" if is_refusal else _describe_error(error)
+            raise CallFailed(f"{self._node}: {problem}") from error
 
     async def _read_frame(self) -> bytes:
         (length,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
+        self._has_reached_node = True
         if length > _MAX_FRAME_BYTES:
             raise OSError(f"a frame of {length} bytes")
         return await self._reader.readexactly(length)

@@ -48,6 +48,7 @@ def test_others_who_have_the_port_at_another_address_do_not_count() -> None:
         assert Port(port, "127.0.0.1", family).listeners() == ()
         assert len(Port(port, "127.0.0.2", family).listeners()) == 1
         assert len(Port(port, candidates=family).listeners()) == 1
+        assert (Port(port, "127.0.0.1").is_open(), Port(port, "127.0.0.2").is_open()) == (False, True)
 
 
 def test_connections_and_closed_sockets_do_not_count() -> None:

@@ -10,13 +10,13 @@ from splitbrain.harness.environments.real.network import connect
 from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 
 
-def converse(serve, talk):
+def converse(serve, talk, is_forwarded=False):
     """Return what `talk(connection)` returns, connected to a server that runs `serve(reader, writer)`."""
 
     async def main():
         server = await asyncio.start_server(serve, "127.0.0.1", 0)
         async with server:
-            return await talk(await connect("n1", server.sockets[0].getsockname(), 5.0))
+            return await talk(await connect("n1", server.sockets[0].getsockname(), 5.0, is_forwarded))
 
     return asyncio.run(main())
 
@@ -39,6 +39,21 @@ def test_an_invalid_reply_fails_the_call_and_closes_the_connection(reply, proble
             await connection.call(b"hello", 5.0)
 
     converse(serve, talk)
+
+
+@pytest.mark.parametrize(("reply", "is_unreachable"), [(b"", True), (b"\x00\x00\x00\x09cut", False)])
+def test_a_forwarder_that_closes_a_connection_without_any_reply_has_not_reached_the_node(reply, is_unreachable):
+    async def serve(reader, writer):
+        await reader.readexactly(4 + 5)
+        writer.write(reply)
+        writer.close()
+
+    async def talk(connection):
+        with pytest.raises(CallFailed) as raised:  # and not `ConnectFailed`: the node may have crashed on the request
+            await connection.call(b"hello", 5.0)
+        return str(raised.value)
+
+    assert converse(serve, talk, is_forwarded=True).endswith("unreachable") == is_unreachable
 
 
 def test_a_call_without_reply_times_out():
