@@ -17,6 +17,7 @@ from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Deployment, Environment, Node, NodeObservation, Pair
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.failures.signature import without_details
+from splitbrain.harness.nodes.runtime import find_own_location
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
@@ -242,7 +243,7 @@ class Cluster(LiveNodes):
         port_use = await self.environment.find_port_use(node)
         if port_use.listeners or not port_use.elsewhere:
             return None
-        location = self.environment.location(node)
+        location = find_own_location(self.environment, node)
         elsewhere = ", ".join(port_use.elsewhere)
         return f"{node} listens on {elsewhere}, but clients need it on {location.address}:{location.port}"
 

@@ -17,6 +17,7 @@ from splitbrain.harness.cluster.base import MUST_STAY_IN_FOREGROUND, Cluster
 from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.runtime import find_own_location
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import STATUS_LOG
 from splitbrain.harness.stored_runs.samples import StatusSample
@@ -52,7 +53,7 @@ async def watch_layers(environment: Environment) -> None:
 async def _describe_stray_listener(environment: Environment, node: Node, listeners: str) -> str:
     """Return the error message for a port that is still in use after the node's command has exited."""
     *_, last = await environment.unexpected_exits(node)
-    port = environment.location(node).port
+    port = find_own_location(environment, node).port
     if last.code == 0:
         return (
             f"the command of {node} has ended, but {listeners} is still serving port {port}: {MUST_STAY_IN_FOREGROUND}"
