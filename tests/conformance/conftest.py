@@ -15,7 +15,7 @@ from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.resources import RUN_LABEL
 from splitbrain.harness.environments.local.environment import LocalEnvironment
-from support.environment_setup import EVERYWHERE, GROUNDS, NODES, Ground
+from support.environment_setup import EVERYWHERE, GROUNDS, NODES, Ground, PublishedGround
 from support.failpoint_store import SERVER
 from support.leftovers import on_engine
 from support.scenario_cluster import Stage
@@ -60,6 +60,8 @@ def own_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.fixture(params=EVERYWHERE)
 def ground(request: pytest.FixtureRequest, tmp_path: Path) -> Ground:
     """Return the environment under test."""
+    if request.param == "docker-published":
+        return PublishedGround(tmp_path / "nodes", request.getfixturevalue("monkeypatch"))
     if request.param in GROUNDS:
         return GROUNDS[request.param](tmp_path / "nodes")
     request.getfixturevalue("own_home")

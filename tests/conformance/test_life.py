@@ -35,7 +35,7 @@ def test_a_cluster_forms_and_serves_every_client(play: Play, tmp_path: Path) -> 
             )
             assert f'"node":"{node}"' in (tmp_path / "fetched" / node / "trace.jsonl").read_text()
         await stage.environment.fetch(stage.ground.directory)  # which may already contain the files
-        assert stage.ground.said == []
+        assert len(stage.ground.said) == stage.ground.notice_count, stage.ground.said
 
     play(scenario)
 

@@ -57,6 +57,9 @@ class Ground(ABC):
     layers: tuple[str, ...] = ()
     """The layers that `make` asks for, on real nodes."""
 
+    notice_count: ClassVar[int] = 0
+    """How many notices an undisturbed cluster gives."""
+
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.said: list[str] = []
@@ -253,6 +256,16 @@ class DockerGround(RealGround):
         await asyncio.to_thread(on_engine, kill)
 
 
+class PublishedGround(DockerGround):
+    """Containers that are reached only through published ports, as with a rootless engine."""
+
+    notice_count = 1  # that the ports are published
+
+    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        super().__init__(directory)
+        monkeypatch.setattr("splitbrain.harness.environments.docker.environment._is_reachable", lambda address: False)
+
+
 class FaketimeGround(DockerGround):
     """Containers with libfaketime, and nodes that use the wall clock."""
 
@@ -313,7 +326,8 @@ _LOCAL = pytest.param("local", marks=pytest.mark.local)
 _IN_TURN = [pytest.mark.slow, pytest.mark.rotated]
 _SSH = pytest.param("ssh-namespaces", marks=[pytest.mark.local, *_IN_TURN])
 _PROGRAMS = pytest.param("sim-programs", marks=pytest.mark.slow)
-EVERYWHERE = ["sim", _PROGRAMS, _LOCAL, pytest.param("docker", marks=[pytest.mark.docker, *_IN_TURN]), _SSH]
+_DOCKER = [pytest.param(name, marks=[pytest.mark.docker, *_IN_TURN]) for name in ("docker", "docker-published")]
+EVERYWHERE = ["sim", _PROGRAMS, _LOCAL, *_DOCKER, _SSH]
 """The environments as parameters of the fixture `ground`."""
 REAL = EVERYWHERE[2:]
 SSH_CONTAINERS = pytest.param("ssh-containers", marks=[pytest.mark.docker, *_IN_TURN])
