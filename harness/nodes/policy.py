@@ -45,6 +45,10 @@ class Policy(Struct, frozen=True, kw_only=True):
     """Whether `--fail-fast` checks Raft's invariants. For that, all traces must be readable at the same instant."""
     runs_custom_checks: bool = True
     """Whether the adapter's own checks run. They need nodes with logs and addresses."""
+    depends_on_load: bool = True
+    """Whether a busy machine slows the nodes down. The run then measures the load, and the client of the built-in Raft
+    allows for slow replies.
+    """
 
 
 VIRTUAL_TIME = Policy(
@@ -55,6 +59,7 @@ VIRTUAL_TIME = Policy(
     schedule_includes_waits=True,
     limits_converged_reads=False,
     watches_machines=False,
+    depends_on_load=False,
 )
 """The policy of simulated programs: nothing may depend on the speed of the machine."""
 

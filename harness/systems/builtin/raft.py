@@ -52,6 +52,8 @@ pause.
 _TIMEOUT_SHARE_PER_NODE: Final = 0.25
 """The share of an update's time that one node gets to answer before the next one is asked."""
 
+_SESSION_EXPIRED: Final = "session_expired"
+
 _RETRY_DELAY_S: Final = 0.1
 """The pause before asking again while there is no leader."""
 
@@ -378,10 +380,10 @@ class RaftClient(Client):
         """
         environment = self._environment
         deadline_ns = environment.now_ns() + int(self._timeout_s * 1e9)
-        # A read gives its node the whole timeout, because a partitioned node is where a stale reply would come from.
-        attempt_timeout_s = self._timeout_s if request.op == "read" else self._timeout_s * _TIMEOUT_SHARE_PER_NODE
         target = self._node
+        silent: set[Node] = set()
         uncertain = False
+        has_expired = False
         problem = "no leader"
         hops = 0
         while (remaining_s := (deadline_ns - environment.now_ns()) / 1e9) > 0 and (uncertain or hops < _MAX_HOPS):
@@ -389,6 +391,7 @@ class RaftClient(Client):
             if hops % _HOPS_BETWEEN_PAUSES == 0:
                 await environment.sleep(min(remaining_s, _RETRY_DELAY_S))
                 continue
+            attempt_timeout_s = self._choose_attempt_timeout_s(request, was_silent=target in silent)
             try:
                 reply = await self._attempt(target, request, min(remaining_s, attempt_timeout_s))
             except ConnectFailed:
@@ -399,12 +402,14 @@ class RaftClient(Client):
                 continue
             except CallFailed as failure:
                 problem = str(failure)
+                silent.add(target)
                 target = self._next_node(target)
                 uncertain = True
                 continue
             if reply.ok or (reply.error == "mismatch" and request.op in ("cas", "transaction")):
                 return reply
             problem = reply.error or "error"
+            has_expired = has_expired or problem == _SESSION_EXPIRED
             uncertain = uncertain or not reply.definite
             leader = None if reply.leader is None else member_node(reply.leader)
             if leader in environment.nodes and leader != target:
@@ -414,7 +419,23 @@ class RaftClient(Client):
                 await environment.sleep(min(remaining_s, _RETRY_DELAY_S))
             else:
                 break
+        if has_expired and environment.policy.depends_on_load:
+            # The deadline often cuts the last attempt short. Its timeout would make a working cluster look stalled.
+            problem = _SESSION_EXPIRED
         raise Indefinite(problem) if uncertain else Definite(problem)
+
+    def _choose_attempt_timeout_s(self, request: _Request, was_silent: bool) -> float:
+        """Return how long a node gets to answer. `was_silent` says that it has left this request unanswered before."""
+        share_s = self._timeout_s * _TIMEOUT_SHARE_PER_NODE
+        if request.op == "read":  # a partitioned node is where a stale reply would come from
+            return self._timeout_s
+        if not self._environment.policy.depends_on_load:  # the histories of simulated seeds must not change
+            return share_s
+        if request.op == "open_session":  # each attempt opens another session, which may evict that of another client
+            return self._timeout_s
+        # If the other nodes lead back to a silent node, it is probably a slow leader. With only a share for each
+        # attempt, no update would succeed once a commit takes longer than that.
+        return self._timeout_s if was_silent else share_s
 
     def _next_node(self, target: Node) -> Node:
         """Return the next node to try: the one after this, in the cluster's order."""

@@ -26,6 +26,7 @@ from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import BOOT_NS, FIRST_VIRTUAL_FD
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import NodeLocation, attach_runner
+from splitbrain.harness.nodes.policy import VIRTUAL_TIME
 from splitbrain.harness.nodes.runtime import Connection, Connections
 from splitbrain.harness.nodes.timeouts import Timeouts, read_timeouts
 from splitbrain.harness.safety.escape import short
@@ -70,6 +71,8 @@ class NodeSetup(NamedTuple):
 
 class AdapterSide(AsyncioRuntime, Connections):
     """The adapter, its clients and their connections."""
+
+    policy = VIRTUAL_TIME
 
     def __init__(self) -> None:
         super().__init__()

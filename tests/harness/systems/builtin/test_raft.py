@@ -5,6 +5,8 @@ The cluster is a script: what each connect and each call does, in order. Time pa
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import msgspec
 import pytest
 from hypothesis import given, settings
@@ -15,6 +17,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.clients.base import Definite
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.generator.interpreter import Completion
+from splitbrain.harness.nodes.policy import Policy
 from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 from splitbrain.harness.run.operations.driver import Worker
 from splitbrain.harness.systems.builtin.raft import Raft
@@ -34,6 +37,14 @@ MISMATCH = {"ok": False, "error": "mismatch", "definite": True, "value": 8, "ver
 NO_LEADER = {"ok": False, "error": "no_leader", "definite": True}
 LOST_LEADERSHIP = {"ok": False, "error": "leadership_lost", "definite": False}
 UNLABELLED = {"ok": False, "error": "strange"}
+EXPIRED = {"ok": False, "error": "session_expired", "definite": False}
+
+
+class Late(NamedTuple):
+    """A reply that comes after some time, if the client still waits."""
+
+    seconds: float
+    reply: dict
 
 
 def redirect(node):
@@ -44,6 +55,7 @@ class Script:
     """An environment of three nodes whose every answer is written down beforehand; the session opens by itself."""
 
     nodes = ("n1", "n2", "n3")
+    policy = Policy()
 
     def __init__(self, steps, session=None):
         self.steps = list(steps)
@@ -85,6 +97,10 @@ class ScriptConnection:
             script.asked.append((self.node, question))
         await script.sleep(0.001)
         step = steps.pop(0) if steps else SILENCE
+        if isinstance(step, Late):
+            if step.seconds <= timeout_s:
+                await script.sleep(step.seconds)
+            step = step.reply if step.seconds <= timeout_s else SILENCE
         if step == SILENCE:
             await script.sleep(timeout_s)
             raise CallFailed(f"{self.node}: timed out")
@@ -289,6 +305,25 @@ def test_the_question_is_that_of_the_protocol():
         {"type": "request", "op": "read", "key": "1"},
         {"type": "request", "op": "cas", "key": "1", "old": 5, "new": 9},
     ]
+
+
+# -- a slow leader
+
+
+def test_an_update_succeeds_at_a_leader_that_needs_more_than_half_of_the_timeout():
+    script = Script([Late(0.6, OK), redirect("n1"), Late(0.6, OK)])
+    assert carry_out(script, operation("write"))[0].type == "ok"
+    assert nodes_asked(script) == ["n1", "n2", "n1"]
+
+
+def test_a_slow_leader_is_asked_for_one_session_only():
+    script = Script([OK], session=[Late(0.9, {"ok": True, "session": SESSION})])
+    assert carry_out(script, operation("write"))[0].type == "ok"
+    assert script.connects == ["n1"]
+
+
+def test_the_timeout_of_the_last_attempt_does_not_hide_an_expired_session():
+    assert outcome("write", EXPIRED, redirect("n1"), SILENCE) == Completion("info", error="session_expired")
 
 
 # -- sessions and clients
