@@ -14,6 +14,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.policy import Policy
 from splitbrain.harness.systems.commands import ask_adapter
 from splitbrain.harness.vm import mailbox, tools
 
@@ -30,6 +31,7 @@ class Entrance(msgspec.Struct, frozen=True):
 
 class GuestEnvironment(LocalEnvironment):
     name: ClassVar[str] = "vm"
+    policy = Policy(depends_on_load=False)  # the guest's clock counts its own instructions
     stop_ns: ClassVar[float] = mailbox.NEVER
     """When to stop for an inspection, on the monotonic clock. `mailbox.TIME` says why it is a float."""
 
