@@ -220,6 +220,12 @@ def stall_violation(stall: Stall, limit_s: float) -> LivenessViolation:
     return msgspec.structs.replace(violation, time_ns=stall.end_ns)
 
 
+def rests_on_timeout(violation: LivenessViolation) -> bool:
+    """Return whether a cluster that was merely slow could have caused the violation, because no node has exited."""
+    names_exits = violation.problem is not None and violation.hint is msgspec.UNSET
+    return not names_exits
+
+
 def crash_violation(crash: Exit) -> DescribedViolation:
     """Return the violation for a node that exited on its own.
 
