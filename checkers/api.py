@@ -75,8 +75,8 @@ def check(
       they are always checked one at a time, starting with the key that has the fewest operations.
     - `isolation` is the level for `list-append`, `rw-register` and `predicate`; by default strict-serializable.
     - `consistency` is "linearizable" or "eventual". With "eventual", only the final reads of a set, a counter or a
-      register are checked. It is the default for a set with an operation named `broadcast`, and for a register with a
-      `final-read`. For the model `watch`, it may be "redelivers", "session-scans" or "redelivers,session-scans".
+      register must be up to date. It is the default for a set with an operation named `broadcast`, and for a register
+      with a `final-read`. For the model `watch`, it may be "redelivers", "session-scans" or "redelivers,session-scans".
 
     `clock`, `meter` and `survey` are for the harness, and you can ignore them:
 

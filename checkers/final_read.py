@@ -14,7 +14,9 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability.keys import build_timeout_result
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ
+from splitbrain.checkers.models.hints import INSERTIONS, as_elements
+from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ, eventual
+from splitbrain.checkers.models.replies.normalize import normalize_history
 from splitbrain.checkers.result import Result, Verdict
 
 
@@ -45,7 +47,7 @@ def check_with_final_read(
     """Check linearizability. The verdict is unknown instead of valid unless every updated key has a final read.
 
     With `ignore_earlier`, earlier reads may be stale, as Jepsen's `set` and `total-queue` checkers allow. They are
-    still checked if no order of the updates could have produced their results.
+    still checked if no order of the updates until then could have produced their results.
     """
     meter = Meter(budget)
     try:
@@ -62,20 +64,25 @@ def check_with_final_read(
 
 def check_eventually(history: History, model: Model, budget: Budget) -> Result:
     """Check a run for eventual consistency. Only its `final-read` operations have waited for convergence."""
-    if not any(op.f == FINAL_READ for op in history.columns.examples):
-        reason = "the run did not come to its final reads, so a loss would go undetected"
-        return Result(verdict=Verdict.UNKNOWN, reason=reason, engine="none", operations=len(history))
-    return check(history, model, budget=budget, consistency=EVENTUAL)
+    if any(op.f == FINAL_READ for op in history.columns.examples):
+        return check(history, model, budget=budget, consistency=EVENTUAL)
+    # The other reads may still have returned something that nobody wrote.
+    result = check(normalize_history(history, model), eventual(model, requires_marks=True), budget=budget)
+    if result.verdict is Verdict.INVALID:
+        return result
+    reason = "the run did not come to its final reads, so a loss would go undetected"
+    return Result(verdict=Verdict.UNKNOWN, reason=reason, engine="none", operations=len(history))
 
 
 def _drop_earlier_reads(history: History, model: Model, final: FinalRead) -> History:
     """Return the history without the reads that are not final, except those whose results are impossible."""
     last = {key: op.call_rank for key, op in _find_final_reads(history, final).items()}
     is_satisfiable = _make_satisfiable(history, model)
+    is_ahead = _make_is_ahead(history, model)
     indexes = [
         index
         for index, op in enumerate(history)
-        if not final.matches(op) or last.get(op.key) == op.call_rank or not is_satisfiable(op)
+        if not final.matches(op) or last.get(op.key) == op.call_rank or not is_satisfiable(op) or is_ahead(op)
     ]
     return history.part(indexes)
 
@@ -101,6 +108,20 @@ def _make_satisfiable(history: Iterable[Operation], model: Model) -> Callable[[O
             by_key.setdefault(op.key, []).append(op)
     predicates = {key: model.satisfiable(operations) for key, operations in by_key.items()}
     return lambda op: predicates[op.key](op)
+
+
+def _make_is_ahead(history: Iterable[Operation], model: Model) -> Callable[[Operation], bool]:
+    """Return a function that is true for a read with an element whose first insertion began after it had returned."""
+    initial = as_elements(model.initial)
+    first_ranks: dict[tuple[Key, object], int] = {}
+    for op in history:
+        if op.f in INSERTIONS and op.status != "fail" and op.value not in initial:
+            first_ranks.setdefault((op.key, op.value), op.call_rank)
+
+    def is_ahead(read: Operation) -> bool:
+        return any(first_ranks.get((read.key, element), 0) > read.return_rank for element in as_elements(read.result))
+
+    return is_ahead
 
 
 def _require_final_reads(result: Result, history: History, final: FinalRead) -> Result:

@@ -57,6 +57,12 @@ class WatchModel(Model):
     session_scans: bool = False
 
 
+@dataclass(frozen=True, kw_only=True)
+class EventualModel(Model):
+    requires_marks: bool = False
+    """Whether only a `final-read` is final, even in a history that has none."""
+
+
 def total_queue(initial: object = None) -> Model:
     """Return a queue that delivers each value at least once, in any order, as Jepsen's `total-queue` checker expects.
 
@@ -123,10 +129,13 @@ def relax(model: Model, consistency: str | None) -> Model:
     return replace(model, redelivers=REDELIVERS in consistency, session_scans=SESSION_SCANS in consistency)
 
 
-def eventual(model: Model) -> Model:
+def eventual(model: Model, requires_marks: bool = False) -> Model:
     """Return the eventually consistent form of a built-in set, counter or register."""
     name = hooks_of(model).eventual
-    return Model(name, model.initial, _refuse_step, datatype=name, operations=model.operations - {"contains"})
+    operations = model.operations - {"contains"}
+    return EventualModel(
+        name, model.initial, _refuse_step, datatype=name, operations=operations, requires_marks=requires_marks
+    )
 
 
 def _build_model(name: str, initial: object, operations: frozenset[str]) -> Model:

@@ -44,7 +44,7 @@ _CHECKERS = {
     "watch": _Checker(watch.find_violations, "all replies agree on one log of revisions", finds_all=True),
     "eventual-set": _Checker(
         eventual.find_set_violations,
-        "the final reads have every acknowledged element; earlier reads were not checked",
+        "the final reads have every acknowledged element; earlier reads could be stale",
     ),
     "eventual-register": _Checker(
         eventual_register.find_violations,
@@ -53,7 +53,7 @@ _CHECKERS = {
     ),
     "eventual-counter": _Checker(
         eventual.find_counter_violations,
-        "the final reads count every acknowledged addition once; earlier reads were not checked",
+        "the final reads count every acknowledged addition once; earlier reads could be stale",
     ),
 }
 

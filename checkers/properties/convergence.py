@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.history import NEMESIS, NEVER, History, Operation
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.checkers.models.properties import FINAL_READ, EventualModel
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
 
 UNMARKED_ADVICE = f"record final reads as {FINAL_READ}, or let every process end with one"
@@ -84,6 +84,7 @@ def check_final_reads(
         return
 
     marked = sum(op.recorded_as == FINAL_READ for op in history)
+    requires_marks = isinstance(model, EventualModel) and model.requires_marks
     checked = 0
     clock_fault_rank = next((fault.rank for fault in history.faults if _may_change_clocks(fault.name)), NEVER)
     # A process that crashed never came to its final read.
@@ -94,7 +95,7 @@ def check_final_reads(
         updates = [op for op in operations if op.f != "read"]
         reads = [op for op in operations if op.f == "read" and op.status == "ok"]
         updated = max((op.return_rank if op.returned else op.call_rank for op in updates), default=-1)
-        if marked:
+        if marked or requires_marks:
             last = [op for op in operations if op.recorded_as == FINAL_READ]
         else:
             last = list({op.process: op for op in operations if op.process not in crashed}.values())

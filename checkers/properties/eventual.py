@@ -1,11 +1,11 @@
 """Eventually consistent sets and counters, as in Maelstrom's g-set, broadcast, g-counter and pn-counter workloads.
 
-Only final reads are checked; `convergence` says which they are.
+Final reads must be complete; `convergence` says which they are. Other reads only have to obey `unwritten`.
 """
 
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from itertools import chain, islice
+from itertools import islice
 from math import gcd
 
 from splitbrain.checkers.budget import BudgetExceededError, check_deadline, interruptible
@@ -15,7 +15,13 @@ from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.hints import as_elements
 from splitbrain.checkers.properties.convergence import Replicated, check_final_reads
-from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, require_written_type
+from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding
+from splitbrain.checkers.properties.unwritten import (
+    find_unwritten_elements,
+    find_unwritten_totals,
+    require_added_type,
+    require_amount,
+)
 
 MAX_SUM_BITS = 1 << 24
 MAX_DISTINCT_SUMS = 1 << 18
@@ -24,7 +30,7 @@ _CheckRead = Callable[[Operation], Contradiction | None]
 
 
 def find_set_violations(history: History, model: Model) -> Iterator[Finding | Caveat]:
-    """Yield a finding for each set whose final reads are not known to be complete."""
+    """Yield a finding for each set whose final reads are not known to be complete, or that has a foreign element."""
     if any(op.f == "remove" for op in history.columns.examples):
         yield Caveat("an element that a process tried to remove could be absent")
     # Only the first violation is reported, so a dirty read must not come before a real loss.
@@ -35,11 +41,13 @@ def find_set_violations(history: History, model: Model) -> Iterator[Finding | Ca
         else:
             yield finding
     yield from dirty_reads
+    yield from find_unwritten_elements(history, model)
 
 
 def find_counter_violations(history: History, model: Model) -> Iterator[Finding | Caveat]:
-    """Yield a finding for each counter whose final reads are not known to be complete."""
-    return check_final_reads(history, model, _find_counter_contradictions)
+    """Yield a finding for each counter whose final reads are not known to be complete, or that has a foreign total."""
+    yield from check_final_reads(history, model, _find_counter_contradictions)
+    yield from find_unwritten_totals(history, model)
 
 
 def _find_set_contradictions(subject: Replicated) -> Iterator[Contradiction]:
@@ -126,9 +134,7 @@ def _make_set_check(subject: Replicated) -> _CheckRead:
         subject = f"the final read of process {read.process}"
         check_deadline(len(elements))
         if unexpected := sorted(elements - attempted, key=repr):
-            written = chain(initial, (op.value for op in history if op.f == "add"))
-            results = (op.result for op in history if op.f == "read" and op.status == "ok")
-            require_written_type(history, read, unexpected[0], written, chain.from_iterable(map(as_elements, results)))
+            require_added_type(history, model, read, unexpected[0])
         excused = elements | removed
         lost = {value: op for value, op in known.items() if value not in excused and op.return_rank < read.call_rank}
         undone = [value for value, op in lost.items() if op.f != "add" and value not in initial]
@@ -152,8 +158,8 @@ def _make_counter_check(subject: Replicated) -> _CheckRead:
     """Return the check of a final read: it is the sum of the acknowledged additions and some indeterminate ones."""
     history, model, adds, *_ = subject
     possible = [op for op in adds if op.status != "fail"]
-    if wrong := next((op for op in possible if type(op.value) is not int), None):
-        raise ModelError(f"{history.where(wrong)}: a counter adds integers, not {format_value(wrong.value)}")
+    for op in possible:
+        require_amount(history, op)
     assert isinstance(model.initial, int)
     definite = model.initial + sum(op.value for op in possible if op.status == "ok")
     amounts = [op.value for op in possible if op.status == "info" and op.value]

@@ -7,14 +7,15 @@ from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.phrases import describe_operation
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.anomaly_names import AnomalyName
-from splitbrain.checkers.models.register import cas_argument, is_update, require_cas_pairs, value_after
+from splitbrain.checkers.models.register import is_update, require_cas_pairs, value_after
 from splitbrain.checkers.models.replies.types import ReplySurvey
 from splitbrain.checkers.properties.convergence import Replicated, check_final_reads, is_delete
-from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, require_written_type
+from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding
+from splitbrain.checkers.properties.unwritten import find_unwritten_values, report_unwritten_value
 
 
 def find_violations(history: History, model: Model) -> Iterator[Finding | Caveat]:
-    """Yield each damaged value, and the findings about the final reads of the other registers."""
+    """Yield each damaged value, and then what the final reads and all other reads of the other registers show."""
     require_cas_pairs(history)
     survey = ReplySurvey(history, model)
     damaged_keys = set()
@@ -26,6 +27,7 @@ def find_violations(history: History, model: Model) -> Iterator[Finding | Caveat
     if damaged_keys:
         history = history.part([index for index, op in enumerate(history) if op.key not in damaged_keys])
     yield from check_final_reads(history, model, _find_contradictions)
+    yield from find_unwritten_values(history, model)
 
 
 def _find_contradictions(subject: Replicated) -> Iterator[Contradiction]:
@@ -47,7 +49,8 @@ def _find_wrong_reads(subject: Replicated, updates: Sequence[Operation]) -> Iter
     for read in subject.final:
         finding = _describe_read(read)
         if read.result not in values and read.result != subject.model.initial:
-            yield _report_unwritten(subject, read)
+            opening = f"the final read of process {read.process} is"
+            yield report_unwritten_value(subject.history, subject.updates, read, opening)
         elif deletion and read.result is not None:
             cause = f"process {deletion[-1].process} had read the only write and then erased it"
             sentence = f"{finding}, although {cause}: a resurrected value"
@@ -64,22 +67,6 @@ def _find_divergence(subject: Replicated, updates: Sequence[Operation]) -> Itera
         sources = {value_after(op): op for op in updates if value_after(op) in (read.result, other.result)}
         sentence = f"{_describe_read(read)}, but {_describe_read(other)}: diverged replicas"
         yield Contradiction(read.key, AnomalyName.DIVERGED_REPLICAS, sentence, read, [*sources.values(), other])
-
-
-def _report_unwritten(subject: Replicated, read: Operation) -> Contradiction:
-    """Return the contradiction of a value that no update can have left. Raises ModelError if the client is to blame."""
-    history = subject.history
-    if read.result is not None:
-        written = (_get_new_value(op) for op in history if op.f != "read" and not is_delete(op))
-        returned = (op.result for op in history if op.f == "read" and op.status == "ok")
-        require_written_type(history, read, read.result, written, returned)
-    failed = [op for op in subject.updates if _get_new_value(op) == read.result]
-    cause = "whose write had failed" if failed else "which no process tried to write"
-    return Contradiction(read.key, AnomalyName.UNEXPECTED_VALUE, f"{_describe_read(read)}, {cause}", read, failed[:1])
-
-
-def _get_new_value(update: Operation) -> object:
-    return cas_argument(update)[1] if update.f == "cas" else update.value
 
 
 def _describe_read(read: Operation) -> str:

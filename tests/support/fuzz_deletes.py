@@ -152,9 +152,10 @@ def define_set(operations: Operations) -> bool:
 
 
 def define_last_read(operations: Operations) -> bool:
-    added = {op.value for op in select(operations, "add", "ok", "info")}
-    if not all(added.issuperset(op.result) for op in select(operations, "read", "ok")):
-        return False
+    for read in select(operations, "read", "ok"):
+        added = {op.value for op in select(operations, "add", "ok", "info") if not precedes(read, op)}
+        if not added.issuperset(read.result):
+            return False
     return define_set([*(op for op in operations if op.f != "read"), operations[-1]])
 
 
@@ -203,6 +204,9 @@ def define_eventual(write: str, delete: str, operations: Operations) -> bool:
     deletes = select(operations, delete, "ok", "info")
     reads = select(operations, "read", "ok")
     final = [op.result for op in select(operations, "final-read", "ok")]
+    for read in reads + select(operations, "final-read", "ok"):
+        if read.result not in (absent, *(outcome(op) for op in writes if not precedes(read, op))):
+            return False
     if write == "add" and not deletes:  # as in Jepsen, an element is known once it is acknowledged or read
         known = [op for op in operations if op.result or (op.f == "add" and op.status == "ok")]
         misses = [op for op in operations[-4:] if not op.result]
@@ -213,8 +217,6 @@ def define_eventual(write: str, delete: str, operations: Operations) -> bool:
     winners = {outcome(op) for op in writes + deletes}
     if not any(op.status == "ok" for op in writes + deletes):
         winners.add(absent)
-    if write == "add":  # as in Jepsen, even a failed add may have taken effect
-        winners.add((1,))
     late = {outcome(op) for op in writes + deletes if op.status == "info"}
     allowed = [[winner] * 4 for winner in winners]
     for winner, last in product(winners, late):

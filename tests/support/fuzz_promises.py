@@ -124,11 +124,12 @@ def define_queue(operations: Sequence[Operation]) -> str:
 
 
 def make_replicated(random: Random, draw: Callable[[int], int], combine: Callable[[list[int]], object]) -> list:
-    """Additions and stale reads, and then a final read by most threads, which may begin too early."""
+    """Additions, reads that are stale or ahead, and then a final read by most threads, which may begin too early."""
     rows, applied = [], []
     for turn in range(random.randint(0, 6)):
         if random.random() < 0.3:
-            rows.append((random.randrange(3), "ok", ("read", None, combine(applied[: random.randint(0, turn)]))))
+            seen = applied[: random.randint(0, turn)] + [draw(turn + 1)] * (random.random() < 0.2)
+            rows.append((random.randrange(3), "ok", ("read", None, combine(seen))))
             continue
         status = random.choice(["ok", "ok", "ok", "info", "info", "fail"])
         rows.append((random.randrange(3), status, ("add", value := draw(turn), None)))
@@ -153,17 +154,30 @@ def define_eventual(operations: Sequence[Operation], explains: Callable[[Operati
     return VALID if all(any(explains(read, world) for world in worlds) for read in final) else INVALID
 
 
+def has_unwritten(operations: Sequence[Operation], shows: Callable[[Operation, list[object]], bool]) -> bool:
+    """Some read shows no choice of the updates that did not fail, and had begun before it returned."""
+    reads = [op for op in operations if op.f.endswith("read") and op.status == "ok"]
+    updates = [op for op in operations if not op.f.endswith("read") and op.status != "fail"]
+    return not all(
+        any(shows(read, [op.value for op in some]) for some in subsets([u for u in updates if not precedes(read, u)]))
+        for read in reads
+    )
+
+
 def define_counter(operations: Sequence[Operation]) -> str:
+    if has_unwritten(operations, lambda read, amounts: read.result == sum(amounts)):
+        return INVALID
     return define_eventual(operations, lambda read, world: read.result == sum(op.value for op in world))
 
 
 def define_set(operations: Sequence[Operation]) -> str:
     def explains(read: Operation, world: Sequence[Operation]) -> bool:
-        added, failed = {op.value for op in world}, {op.value for op in select(operations, "add", "fail")}
         earlier = [op for op in operations if op.f != "add" and op.status == "ok" and precedes(op, read)]
         seen = {op.value for op in select(operations, "add", "info") if any(op.value in one.result for one in earlier)}
-        return seen <= added <= set(read.result) <= added | failed
+        return seen <= {op.value for op in world} == set(read.result)
 
+    if has_unwritten(operations, lambda read, elements: set(read.result) == set(elements)):
+        return INVALID
     return define_eventual(operations, explains)
 
 
@@ -176,6 +190,28 @@ make_set = has_final_reads(lambda random: make_replicated(random, lambda turn: t
 make_counter = has_final_reads(
     lambda random: make_replicated(random, lambda _: random.choice([-3, -1, 0, 1, 2, 4, 10**9 + 7]), sum)
 )
+
+
+def make_register(random: Random) -> list[Operation]:
+    """Writes, reads of any of their values, and one final read."""
+    rows = []
+    for _ in range(random.randint(1, 6)):
+        value = random.randint(1, 3)
+        row = ("write", value, None) if random.random() < 0.7 else ("read", None, random.choice([None, value]))
+        rows.append((random.randrange(3), draw_status(random), row))
+    return schedule(random, [*rows, (0, draw_status(random), ("final-read", None, random.choice([None, 1, 2])))])
+
+
+def define_register(operations: Sequence[Operation]) -> str:
+    """Any write that has taken effect may win. `fuzz_deletes` has the cases with erases, and several final reads."""
+
+    def shows(read: Operation, values: list[object]) -> bool:
+        return read.result in (values or [None])
+
+    if has_unwritten(operations, shows):
+        return INVALID
+    as_adds = [replace(op, f="add") if op.f == "write" else op for op in operations]
+    return define_eventual(as_adds, lambda read, world: shows(read, [op.value for op in world]))
 
 
 # -- log
@@ -354,6 +390,7 @@ CASES = {
     "total-queue": (make_queue, define_queue, lambda ops: check(ops, "total-queue")),
     "eventual set": (make_set, define_set, lambda ops: check(ops, "set", consistency="eventual")),
     "eventual counter": (make_counter, define_counter, lambda ops: check(ops, "counter", consistency="eventual")),
+    "eventual register": (make_register, define_register, lambda ops: check(ops, "register")),
     "log": (make_log, define_log, lambda ops: check(ops, "log")),
     "kafka": (make_kafka, define_kafka, lambda ops: check(as_kafka(ops), "log")),
     "kafka transactions": (make_transactions, define_transactions, lambda ops: check(ops, "log")),

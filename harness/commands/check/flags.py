@@ -44,7 +44,7 @@ class CheckFlags:
     consistency: Annotated[
         str | None,
         Flag(
-            help="linearizable or eventual. With eventual, only the final reads are checked. "
+            help="linearizable or eventual. With eventual, only final reads must be up to date. "
             "For watches: redelivers, session-scans, or both with a comma."
         ),
     ] = None
