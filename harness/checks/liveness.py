@@ -135,11 +135,11 @@ def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last_ev
     If nodes exited, the rule omits the cluster's other problems, since they depend on which and how many nodes exited.
     """
     failure = unhealthy_violation(problem, keys, limit_s, last_event)
-    rules = {_format_exit_rule(ending) for ending in Problem.combine([problem]).endings}
+    rules = {format_exit_rule(ending) for ending in Problem.combine([problem]).endings}
     return [msgspec.structs.replace(failure, rule=rule) for rule in sorted(rules)] or [failure]
 
 
-def _format_exit_rule(ending: ProcessExit) -> str:
+def format_exit_rule(ending: ProcessExit) -> str:
     """Return the signature's rule for a node's exit, such as `a node exited with code 1`, with any exception class."""
     how = f"was ended by {ending.signal}" if ending.signal else f"exited with code {ending.code}"
     return f"a node {how}{format_exception_suffix(ending.words)}"

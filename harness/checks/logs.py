@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
@@ -12,7 +13,11 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, LogPosition, failed_check
 from splitbrain.harness.cluster.ledger import LOGS, Excuse, use_excuse
+from splitbrain.harness.environments.log_times import LogTimes
+from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import BadRecord
+from splitbrain.harness.store import LOG_TIMES
 
 _MAX_LINE_BYTES = 1 << 20
 """A longer line is searched in pieces."""
@@ -29,6 +34,13 @@ class FetchedLogs(msgspec.Struct, frozen=True):
     run: Path
     sizes: Mapping[str, int | None]
 
+    def read_times(self, node: str) -> LogTimes:
+        """Return when the node's logs grew and its processes ended. Only real nodes have such a record."""
+        try:
+            return untrusted.load(self.run / node / LOG_TIMES, LogTimes)
+        except BadRecord:
+            return LogTimes()
+
 
 def measure_logs(run: Path, nodes: Sequence[str], logs: Sequence[str]) -> FetchedLogs:
     """Return the current sizes of these logs of all nodes."""
@@ -37,12 +49,16 @@ def measure_logs(run: Path, nodes: Sequence[str], logs: Sequence[str]) -> Fetche
 
 
 class _Match(NamedTuple):
-    """A line that matches a pattern. `offset` counts the bytes that the node had printed before, if that is known."""
+    """A line that matches a pattern. `offset` counts the bytes that the node had printed before, if that is known.
+
+    The line had been printed by `time_ns`, if that is known.
+    """
 
     pattern: str
     position: LogPosition
     text: str
     offset: int | None
+    time_ns: int | None
 
     @property
     def quote(self) -> str:
@@ -64,10 +80,11 @@ def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None, excuse
         if not size:
             continue
         try:
-            for match in _find_matches(logs.run, name, size, patterns):
+            for match in _find_matches(logs, name, size, patterns):
                 verdict = _judge_match(match, excuses)
-                if verdict is Verdict.INVALID and len(fatal[match.pattern]) < _MAX_QUOTED_LINES:
-                    fatal[match.pattern].append(match)
+                if verdict is Verdict.INVALID:
+                    earliest_first = sorted([*fatal[match.pattern], match], key=lambda each: each.time_ns or math.inf)
+                    fatal[match.pattern] = earliest_first[:_MAX_QUOTED_LINES]
                 elif verdict is Verdict.UNKNOWN and doubtful is None:
                     doubtful = match.quote
         except OSError:
@@ -102,7 +119,7 @@ def _was_printed_during(excuse: Excuse, offset: int) -> bool:
     return begin <= offset and (end is None or offset < end)
 
 
-def _find_matches(run: Path, name: str, size: int, patterns: Sequence[str]) -> Iterator[_Match]:
+def _find_matches(logs: FetchedLogs, name: str, size: int, patterns: Sequence[str]) -> Iterator[_Match]:
     """Yield the matches in the first `size` bytes of a log. Raises `OSError`."""
     # Imported here, because simulated runs need none of its imports.
     from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap, is_gap_marker
@@ -111,7 +128,8 @@ def _find_matches(run: Path, name: str, size: int, patterns: Sequence[str]) -> I
     number = 1
     position = 0
     node, _, log = name.partition("/")
-    with (run / name).open("rb") as file:
+    times = logs.read_times(node)
+    with (logs.run / name).open("rb") as file:
         file.seek(HEAD_BYTES)
         gap_end, removed = find_gap(file.read(MAX_GAP_BYTES))
         file.seek(0)
@@ -127,9 +145,9 @@ def _find_matches(run: Path, name: str, size: int, patterns: Sequence[str]) -> I
                 offset = position
             for expression in expressions:
                 if (match := expression.search(line)) is not None and not is_gap_marker(line):
-                    yield _Match(
-                        expression.pattern, LogPosition(node, log, number), _quote(line, match.start()), offset
-                    )
+                    time_ns = times.date_byte(log, offset if log == "node.log" else position)
+                    text = _quote(line, match.start())
+                    yield _Match(expression.pattern, LogPosition(node, log, number), text, offset, time_ns)
             position += len(data)
             if data.endswith(b"\n"):
                 number += 1
@@ -150,4 +168,5 @@ def _build_failure(pattern: str, matches: Sequence[_Match]) -> CheckFailure:
     detail = ""
     if others:
         detail = "\n".join([f"more lines that match `{short(pattern)}`:", *(f"    {match.quote}" for match in others)])
-    return CheckFailure(reason, detail, DescribedViolation(f"a line matches {pattern}", line=first.position))
+    violation = DescribedViolation(f"a line matches {pattern}", time_ns=first.time_ns, line=first.position)
+    return CheckFailure(reason, detail, violation)

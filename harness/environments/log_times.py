@@ -21,6 +21,15 @@ class LogTimes(msgspec.Struct, frozen=True):
     starts: Sequence[Integer] = ()
     exits: Sequence[tuple[Integer, Integer]] = ()
 
+    def date_byte(self, log: str, offset: int | None) -> int | None:
+        """Return a time by which the log had its byte at this offset, or None if that is not known."""
+        time_ns = None
+        for mark_ns, size in reversed(self.logs.get(log, ())):  # backwards, since a program may have emptied its log
+            if offset is None or size <= offset:
+                break
+            time_ns = mark_ns
+        return time_ns
+
 
 def list_other_logs(logs: Sequence[str]) -> list[str]:
     """Return those of an adapter's logs that people read, apart from the node's own output."""
