@@ -56,13 +56,14 @@ _NEED_EXACT_STATES = (
 class InvariantViolation(msgspec.Struct, frozen=True):
     """A violated property, and the records that show it, each as `<node>/trace.jsonl:<line> <record>`.
 
-    `rule` identifies the violation in failure signatures.
+    `rule` identifies the violation in failure signatures, as `legacy_rule` did in earlier releases.
     """
 
     property: Property
     rule: str
     sentence: str
     events: tuple[str, ...]
+    legacy_rule: str = ""
 
     def __str__(self) -> str:
         title, section = self.property.value
@@ -71,13 +72,17 @@ class InvariantViolation(msgspec.Struct, frozen=True):
 
 
 class InvariantResult(msgspec.Struct, frozen=True):
-    """The result of a check, with the first violation of each property. `records` is the number of records read."""
+    """The result of a check, with the first violation of each property. `records` is the number of records read.
+
+    If there are violations, `clock` names the clock that all traces share, if they do.
+    """
 
     verdict: Verdict
     reason: str
     violations: tuple[InvariantViolation, ...]
     records: int
     note: str = ""
+    clock: str | None = None
 
     def render(self) -> str:
         """Format the violations with their records, then the note. Omits the first heading, which is in `reason`."""
@@ -111,6 +116,7 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
     problem = f"the trace of {' and of '.join(absent)} is missing" if absent else None
     records = 0
     note = ""
+    clock = None
     try:
         clock, batches = traces.open(has_drift)
         note = "" if clock else NO_SHARED_CLOCK_NOTE
@@ -130,14 +136,14 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
     for finding, (places, facts) in findings.items():
         if finding.property not in first_by_property and finding not in gaps.unreliable_findings():
             nodes = [traces.where(place)[0] for place in places or [0]]
-            texts = finding.rule(facts), finding.sentence({**facts, "first_node": nodes[0], "last_node": nodes[-1]})
+            texts = finding.rule(), finding.sentence({**facts, "first_node": nodes[0], "last_node": nodes[-1]})
             first_by_property[finding.property] = InvariantViolation(
-                finding.property, *texts, _quote_records(traces, places)
+                finding.property, *texts, _quote_records(traces, places), finding.legacy_rule(facts)
             )
     violations = tuple(sorted(first_by_property.values(), key=lambda violation: violation.property in _LISTED_LAST))
     if violations:
         reason = f"Raft's invariants do not hold. {violations[0]}."
-        return InvariantResult(Verdict.INVALID, reason, violations, records, note)
+        return InvariantResult(Verdict.INVALID, reason, violations, records, note, clock)
     if problem is not None:
         return InvariantResult(
             Verdict.UNKNOWN, f"Raft's invariants are not known to hold: {problem}", (), records, note

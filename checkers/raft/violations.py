@@ -246,8 +246,12 @@ class Finding(Enum):
         """The Raft property that this finding violates."""
         return self.value[0]
 
-    def rule(self, facts: Mapping[str, object]) -> str:
-        """Return the rule for a signature. It reflects the number of `names`, but not the names themselves."""
+    def rule(self) -> str:
+        """Return the rule for a signature. It has none of the facts, which vary by chance."""
+        return self.value[1].format_map({"names": ""})
+
+    def legacy_rule(self, facts: Mapping[str, object]) -> str:
+        """Return the rule of earlier releases, which reflects the number of `names`."""
         names = _names(facts)
         return self.value[1].format_map({"names": "and " * (len(names) - 1) if names else "nobody "})
 

@@ -30,8 +30,16 @@ from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.node_exits import ExitRow, check_exits, exit_rows
 from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.checks.onset import Onsets
 from splitbrain.harness.checks.outcome import Check, explain_failure
-from splitbrain.harness.checks.points import find_last_hit, list_point_rows, name_point, name_unsynced_files
+from splitbrain.harness.checks.points import (
+    add_points_to_signatures,
+    find_last_hit,
+    list_earlier_faults,
+    list_point_rows,
+    name_point,
+    name_unsynced_files,
+)
 from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests
 from splitbrain.harness.checks.wanted import is_wanted_exit, put_wanted_first
@@ -57,6 +65,7 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
     checks: Mapping[str, Check]
     deciding_check: str
     last_point: str | None
+    onsets: Onsets
     operations: Mapping[str, int]
     errors: Sequence[ErrorShare]
     faults: Sequence[FaultRow]
@@ -101,28 +110,26 @@ def judge(
     exits = find_unexplained_exits(observations.exits or (), observations.excuses)
 
     checks = _run_checks(test, observations, events, exits, requests, on_violation)
-    checks = _amend_checks(checks, test, observations, events, exits)
+    onsets = Onsets(test, observations, events, exits)
+    checks = _amend_checks(checks, test, observations, events, exits, onsets)
     closing_gap = find_closing_gap(test, observations, checks)
     closing_gaps = [] if closing_gap is None else [closing_gap]
     checks = apply_gaps(checks, closing_gaps)
-    last_hit = find_last_hit(faults, observations.rounds)
-    if last_hit is not None:
-        checks = name_point(checks, last_hit)
-        if test.look_for:  # once more, since the point may have become the shape of its signature
-            checks = put_wanted_first(test.look_for, checks)
-    if test.tests_first_start:
-        checks = name_unsynced_files(checks, faults)
+    checks = _name_earlier_crashes(checks, test, observations, faults, onsets)
 
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
+    deciding = _find_deciding_check(checks, verdict, observations, events)
+    last_hit = find_last_hit(faults, observations.rounds, onsets.date_first(deciding, checks[deciding]))
     operations = count_operations(events)
     return Judgement(
         observations=observations,
         verdict=verdict,
         checks=checks,
-        deciding_check=_find_deciding_check(checks, verdict, observations, events),
+        deciding_check=deciding,
         last_point=last_hit.point.name if last_hit and verdict is Verdict.INVALID else None,
+        onsets=onsets,
         operations=operations,
         errors=error_shares(events, operations["total"]),
         faults=faults,
@@ -197,7 +204,12 @@ def _list_faults(events: Sequence[Event], observations: RunObservations) -> Sequ
 
 
 def _amend_checks(
-    checks: dict[str, Check], test: Test, observations: RunObservations, events: Sequence[Event], exits: Sequence[Exit]
+    checks: dict[str, Check],
+    test: Test,
+    observations: RunObservations,
+    events: Sequence[Event],
+    exits: Sequence[Exit],
+    onsets: Onsets,
 ) -> dict[str, Check]:
     """Return the checks in the order of their importance, with what else is known about the run."""
     if any(map(observations.exit_policy.is_fatal, exits)):
@@ -209,9 +221,27 @@ def _amend_checks(
         has_only_lag = last_round.lag is not None and checks["linearizable"].verdict is not Verdict.INVALID
         name = "recovery" if has_only_lag else "linearizable"
         checks[name] = explain_failure(checks[name], last_round.replica_difference)
-    if caveat := _find_caveat(test, events):
-        checks |= {name: explain_failure(checks[name], caveat) for name in SAFETY_CHECKS if name in checks}
+    for name in checks.keys() & SAFETY_CHECKS:
+        if caveat := _find_caveat(test, events, onsets.date_first(name, checks[name])):
+            checks[name] = explain_failure(checks[name], caveat)
     return apply_doubts(apply_gaps(checks, observations.list_gaps()), observations.excuses)
+
+
+def _name_earlier_crashes(
+    checks: dict[str, Check], test: Test, observations: RunObservations, faults: Sequence[FaultRow], onsets: Onsets
+) -> dict[str, Check]:
+    """Return the checks, of which each failed one names the crash that preceded its violation."""
+    if any(row.point for row in faults):
+        checks = add_points_to_signatures(checks, faults, observations.rounds, onsets)
+        if test.look_for:  # once more, since the point may have become the shape of its signature
+            checks = put_wanted_first(test.look_for, checks)
+
+    def explain(name: str, check: Check) -> Check:
+        onset_s = onsets.date_first(name, check)
+        check = name_point(check, find_last_hit(faults, observations.rounds, onset_s))
+        return name_unsynced_files(check, list_earlier_faults(faults, onset_s)) if test.tests_first_start else check
+
+    return {name: explain(name, check) for name, check in checks.items()}
 
 
 def _add_findings_of_last_round(observations: RunObservations) -> Findings:
@@ -226,13 +256,14 @@ def _check_traces(test: Test, observations: RunObservations) -> dict[str, Check]
     return {"invariants": check_raft_invariants(observations.traces, test.nodes, observations.origin)}
 
 
-def _find_caveat(test: Test, events: Sequence[Event]) -> str | None:
-    """Return the adapter's warning about the first fault that its system is not meant to tolerate, if any."""
+def _find_caveat(test: Test, events: Sequence[Event], onset_s: float) -> str | None:
+    """Return the adapter's warning about the first fault until then that its system is not meant to tolerate."""
     system = test.system_class
     if not issubclass(system, HasCaveats):
         return None
     tuning = test.settings()
-    caveats = (system.find_caveat(tuning, fault.name, fault.asked) for fault in recorded_faults(events))
+    earlier = (fault for fault in recorded_faults(events) if fault.start.invoked_ns / 1e9 <= onset_s)
+    caveats = (system.find_caveat(tuning, fault.name, fault.asked) for fault in earlier)
     return next(filter(None, caveats), None)
 
 

@@ -2,7 +2,7 @@
 
 Each kind of violation has a `rule` and optionally a `shape`, which make up its signature. Baselines store these, so
 they must never change, while sentences may be reworded. `legacy_rule` is the rule that earlier releases gave the same
-violation.
+violation, and `legacy_shape` the crash point that they blamed, if that is not its `shape`.
 """
 
 from __future__ import annotations
@@ -44,9 +44,13 @@ class BrokenInvariant(msgspec.Struct, frozen=True):
 
 
 class BrokenInvariants(Identity, frozen=True, kw_only=True, tag="invariants", tag_field="kind"):
-    """A violation of Raft's invariants. `rule` is the rule of the first invariant that did not hold."""
+    """A violation of Raft's invariants. `rule` is the rule of the first invariant that did not hold.
+
+    `time_ns` is the time of that invariant's last record, if the traces share the clock of the history.
+    """
 
     invariants: Sequence[BrokenInvariant]
+    time_ns: int | None = None
 
 
 class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", tag_field="kind"):
@@ -64,6 +68,7 @@ class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", t
     lasting: Sequence[str] = ()
     time_ns: int | None = None
     legacy_rule: str | None = None
+    legacy_shape: str | msgspec.UnsetType = msgspec.UNSET
     hint: str | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -83,19 +88,20 @@ class DescribedViolation(Identity, frozen=True, kw_only=True, tag="told", tag_fi
 
     time_ns: int | None = None
     legacy_rule: str | None = None
+    legacy_shape: str | msgspec.UnsetType = msgspec.UNSET
     line: LogPosition | msgspec.UnsetType = msgspec.UNSET
 
 
 AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | LivenessViolation | DescribedViolation
 
 
-def broken_invariants(violations: Sequence[InvariantViolation]) -> BrokenInvariants:
+def broken_invariants(violations: Sequence[InvariantViolation], time_ns: int | None = None) -> BrokenInvariants:
     """Convert a non-empty list of invariant violations to the stored form."""
     broken = [
         BrokenInvariant(*violation.property.value, violation.rule, violation.sentence, violation.events)
         for violation in violations
     ]
-    return BrokenInvariants(rule=broken[0].rule, invariants=broken)
+    return BrokenInvariants(rule=broken[0].rule, invariants=broken, time_ns=time_ns)
 
 
 class Period(NamedTuple):
@@ -118,12 +124,18 @@ class CheckFailure(msgspec.Struct, frozen=True):
         return Identity(self.violation.rule, self.violation.shape)
 
     @property
+    def former_shape(self) -> str | None:
+        """The crash point that earlier releases put into the signature, if that is not its shape any more."""
+        shape = getattr(self.violation, "legacy_shape", None)
+        return shape if isinstance(shape, str) else None
+
+    @property
     def period(self) -> Period | None:
         """From the first to the last event that shows the violation. None if it has no time."""
-        times: list[float | None] = []
+        times: list[float | None]
         if isinstance(self.violation, Counterexample | IsolationAnomaly):
             times = [time for op in self.violation.window for time in (op.call_time, op.return_time)]
-        elif isinstance(self.violation, LivenessViolation | DescribedViolation):
+        else:
             times = [self.violation.time_ns]
         known_s = [time_ns / 1e9 for time_ns in times if time_ns is not None]
         return Period(min(known_s), max(known_s)) if known_s else None

@@ -2,26 +2,29 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from msgspec import Struct, convert
+from msgspec import UNSET, Struct, convert
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.observations import Round
+from splitbrain.harness.checks.onset import Onsets
 from splitbrain.harness.checks.outcome import (
-    AnyViolation,
     Check,
+    CheckFailure,
     DescribedViolation,
     LivenessViolation,
     explain_failure,
 )
+from splitbrain.harness.cluster.ledger import EXITS, RECOVERY
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.points import Point
 from splitbrain.harness.nemesis.fault import AT
-from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.safety.escape import short
 
 
@@ -47,45 +50,68 @@ class PointHit(NamedTuple):
     fault: str
 
 
-def find_last_hit(faults: Sequence[FaultRow], rounds: Sequence[Round]) -> PointHit | None:
-    """Return the last crash point that a fault hit in the last round, if any."""
-    if any(row.is_closing for row in faults):
+def find_last_hit(faults: Sequence[FaultRow], rounds: Sequence[Round], onset_s: float = math.inf) -> PointHit | None:
+    """Return the last crash point that a fault hit before a violation at that time, and in the same round."""
+    earlier = list_earlier_faults(faults, onset_s)
+    if any(row.is_closing for row in earlier):
         return None  # every round has passed, so the last round is no more suspect than the others
-    begin_s = rounds[-2].end if len(rounds) > 1 else 0
-    for row in reversed(faults):
+    begin_s = max((played.end for played in rounds[:-1] if played.end < onset_s), default=0)
+    for row in reversed(earlier):
         if row.point and row.begin >= begin_s:
             return PointHit(row.point, row.asked.partition(f":{AT}=")[0])
     return None
 
 
-def name_point(checks: Mapping[str, Check], hit: PointHit) -> dict[str, Check]:
-    """Return the checks, with the crash point in the reason of each failed check.
+def list_earlier_faults(faults: Sequence[FaultRow], onset_s: float) -> list[FaultRow]:
+    """Return the faults that had begun by that time. A fault at a point begins when its node is held."""
+    return [row for row in faults if row.begin <= onset_s or (row.point and row.point.time_ns / 1e9 <= onset_s)]
 
-    A node that cannot restart has little else to tell its bug from others, so there the point is also in the signature.
+
+def add_points_to_signatures(
+    checks: Mapping[str, Check], faults: Sequence[FaultRow], rounds: Sequence[Round], onsets: Onsets
+) -> dict[str, Check]:
+    """Return the checks, with the preceding crash point as the shape of each exit and each failure to recover.
+
+    A node that cannot restart has little else to tell its bug from others.
     """
-    sentence = _describe_hit(hit)
-    amended = {name: explain_failure(check, sentence) for name, check in checks.items()}
-    for name in ("recovery", "exits"):
-        if name in amended:
-            amended[name] = _fill_in_shapes(amended[name], hit.point.name)
+
+    def fill_in(name: str, failure: CheckFailure) -> CheckFailure:
+        violation = failure.violation
+        if not isinstance(violation, LivenessViolation | DescribedViolation) or violation.shape:
+            return failure
+        onset_s = onsets.date(name, failure)
+        shape = _name(find_last_hit(faults, rounds, onset_s))
+        legacy_shape = _name(_find_legacy_hit(faults, rounds, onset_s))
+        violation = replace(violation, shape=shape, legacy_shape=UNSET if legacy_shape == shape else legacy_shape)
+        return replace(failure, violation=violation)
+
+    amended = dict(checks)
+    for name in (RECOVERY, EXITS):
+        check = checks.get(name)
+        if check is not None and check.violation is not None:
+            first = fill_in(name, CheckFailure(check.reason, check.detail, check.violation))
+            others = [fill_in(name, other) for other in check.others]
+            amended[name] = replace(check, violation=first.violation, others=others)
     return amended
 
 
-def _describe_hit(hit: PointHit) -> str:
-    return f"The last crash point was {hit.point} (file {short(hit.point.path)}), with {hit.fault}."
+def _find_legacy_hit(faults: Sequence[FaultRow], rounds: Sequence[Round], onset_s: float) -> PointHit | None:
+    """Return the point that earlier releases blamed, whenever it came. A round that failed was the end of their run."""
+    if rounds and onset_s <= rounds[-1].end:
+        return find_last_hit(omit_closing(faults), rounds)
+    return find_last_hit(faults, rounds)
 
 
-def _fill_in_shapes(check: Check, shape: str) -> Check:
-    """Return the check with this shape for each of its violations that has none."""
+def _name(hit: PointHit | None) -> str:
+    return "" if hit is None else hit.point.name
 
-    def fill_in(violation: AnyViolation) -> AnyViolation:
-        is_vague = isinstance(violation, LivenessViolation | DescribedViolation) and not violation.shape
-        return replace(violation, shape=shape) if is_vague else violation
 
-    if check.violation is None:
+def name_point(check: Check, hit: PointHit | None) -> Check:
+    """Return a failed check with the crash point in its reason, if there is one."""
+    if hit is None:
         return check
-    others = [replace(other, violation=fill_in(other.violation)) for other in check.others]
-    return replace(check, violation=fill_in(check.violation), others=others)
+    sentence = f"The last crash point was {hit.point} (file {short(hit.point.path)}), with {hit.fault}."
+    return explain_failure(check, sentence)
 
 
 class _Loss(Struct, frozen=True):
@@ -96,11 +122,11 @@ class _Loss(Struct, frozen=True):
     names: Sequence[str] = ()
 
 
-def name_unsynced_files(checks: Mapping[str, Check], faults: Sequence[FaultRow]) -> dict[str, Check]:
-    """Return the checks, with the losses of the first power failure in the reason of each failed check."""
+def name_unsynced_files(check: Check, faults: Sequence[FaultRow]) -> Check:
+    """Return a failed check with the losses of the first power failure in its reason."""
     reports = [row.evidence["lost"] for row in faults if row.evidence and row.evidence.get("lost")]
     if not reports:
-        return dict(checks)
+        return check
     losses = convert(reports[0], dict[str, _Loss]).values()
     never_synced = {path for loss in losses for path in loss.never_synced}
     groups = {
@@ -110,6 +136,5 @@ def name_unsynced_files(checks: Mapping[str, Check], faults: Sequence[FaultRow])
     }
     parts = [f"{label}: {short(', '.join(sorted(names)), 300)}" for label, names in groups.items() if names]
     if not parts:
-        return dict(checks)
-    sentence = f"The power failure lost {'; '.join(parts)}."
-    return {name: explain_failure(check, sentence) for name, check in checks.items()}
+        return check
+    return explain_failure(check, f"The power failure lost {'; '.join(parts)}.")

@@ -19,7 +19,14 @@ from splitbrain.harness.checks.node_exits import check_exits
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS
-from splitbrain.harness.failures.signature import Signature, all_signatures, legacy_signature, signature_of
+from splitbrain.harness.failures.signature import (
+    Signature,
+    all_signatures,
+    legacy_signature,
+    pair_former_signatures,
+    signature_of,
+    without_node_count,
+)
 
 
 def format_without_shape(signature: Signature) -> str:
@@ -29,7 +36,7 @@ def format_without_shape(signature: Signature) -> str:
 
 def is_wanted(wanted: str, signature: Signature) -> bool:
     """Return whether `wanted` is this signature, with or without its shape, or just its check."""
-    return wanted in (str(signature), format_without_shape(signature), signature.checker)
+    return without_node_count(wanted) in (str(signature), format_without_shape(signature), signature.checker)
 
 
 def has_wanted(wanted: str, checks: Mapping[str, Check]) -> bool:
@@ -38,6 +45,7 @@ def has_wanted(wanted: str, checks: Mapping[str, Check]) -> bool:
     for name, check in checks.items():
         if check.verdict is Verdict.INVALID:
             signatures += [*all_signatures(name, check), legacy_signature(name, check)]
+            signatures += [former for _, former in pair_former_signatures(name, check.failures)]
     return any(is_wanted(wanted, signature) for signature in signatures)
 
 

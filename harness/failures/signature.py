@@ -18,7 +18,7 @@ text of newer results, so that text is free to change.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Protocol
 
 import msgspec
@@ -96,6 +96,19 @@ def all_signatures(checker: str, check: FailedCheck) -> list[Signature]:
     return [signature_of(checker, failure) for failure in (check, *check.others)]
 
 
+class BlamedFailure(StoredFailure, Protocol):
+    """A violation to which earlier releases may have given another crash point as its shape."""
+
+    @property
+    def former_shape(self) -> str | None: ...
+
+
+def pair_former_signatures(checker: str, failures: Iterable[BlamedFailure]) -> list[tuple[Signature, Signature]]:
+    """Return the signature of each such violation, together with the signature that earlier releases gave it."""
+    shapes = {signature_of(checker, failure): failure.former_shape for failure in failures}
+    return [(new, Signature(checker, new.rule, shape)) for new, shape in shapes.items() if shape is not None]
+
+
 def legacy_signature(checker: str, check: FailedCheck) -> Signature:
     """Return the signature that earlier releases gave a failed check."""
     legacy = check.legacy
@@ -123,10 +136,19 @@ def is_special_case(failure: Signature, general: Signature) -> bool:
 
     If two writes overlap, either may be the later one. A dirty read of one can then be explained as a stale read too,
     which is how earlier releases named it. No acknowledged write is lost under either explanation.
+
+    Earlier releases also gave an invariant about majorities one signature for each size of the minority.
     """
+    if failure.checker == general.checker == "invariants":
+        return without_node_count(failure.rule) == without_node_count(general.rule)
     if failure != _CONCURRENT_DIRTY_READ or general.checker != failure.checker:
         return False
     return general.rule in _RULES_OF_WRONG_READS and general.shape in _SHAPES_OF_READS
+
+
+def without_node_count(text: str) -> str:
+    """Return an invariant's rule, or its whole signature, without the words by which earlier releases counted nodes."""
+    return re.sub(r"(durable on|durable votes of) (nobody |(and )+)alone$", r"\1 alone", text)
 
 
 def plain_words(message: str, values: Collection[str] = ()) -> str:

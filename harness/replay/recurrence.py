@@ -14,6 +14,7 @@ from splitbrain.harness.failures.signature import (
     all_signatures,
     is_special_case,
     legacy_signature,
+    pair_former_signatures,
     signature_of,
     was_named,
 )
@@ -89,6 +90,7 @@ def find_recurrence(
     signatures = all_signatures(name, check)
     matches = list(filter(is_same, signatures))
     matches += [signature for signature in signatures if is_special_case(signature, recorded)]
+    matches += [signature for signature, former in pair_former_signatures(name, check.failures) if former == recorded]
     if has_old_name:
         matches += [signature for signature in signatures if was_named(signature, recorded)]
     return matches[0] if matches else first

@@ -343,7 +343,8 @@ class ExploredScripts:
     def note_cluster(self, cluster: Judgement) -> None:
         """Remember the cluster's points and failures for later runs."""
         can_have_points = not find_situation(self._test).no_points
-        if cluster.points or (cluster.failed_checks and can_have_points):
+        has_failed = bool(cluster.failed_checks) or self._has_failed_round
+        if cluster.points or (has_failed and can_have_points):
             with self._memory.open() as sweep:
                 sweep.note_seen(row.point for row in cluster.points or ())
                 self._failed.note_rules(sweep, cluster, self._has_failed_round)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.checks.exercised import POINT, Request, report_unmet
 from splitbrain.harness.checks.judge import Judgement
+from splitbrain.harness.checks.points import list_earlier_faults
 from splitbrain.harness.checks.wanted import format_without_shape
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.test import Test
@@ -23,6 +24,7 @@ from splitbrain.harness.explore.memory import Memory
 from splitbrain.harness.explore.sweep import FIRST_UPDATES, Aim, FailedPoint, Sweep
 from splitbrain.harness.failures.signature import signature_of
 from splitbrain.harness.gaps import Effect, Gap
+from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.stored_runs.files import load_assignment
@@ -39,7 +41,7 @@ class FailedPoints:
         self._memory = memory
         self._has_many_keys = has_many_keys
         self._failed_crash: FailedPoint | None = None
-        """The crash after which this run has failed."""
+        """The crash in the round in which this run has failed."""
         self._retried: list[str] = []
         self._warnings: dict[str, str] = {}
 
@@ -67,12 +69,15 @@ class FailedPoints:
         return replace(sweep, failures=avoided)
 
     def note_hit(self, sweep: Sweep, crash: FailedPoint, has_failed: bool) -> None:
-        """Learn from an episode that has crashed a node at a point. A retry may need several episodes to pass."""
-        if has_failed or self.retry is None:
-            sweep.note_outcome(crash, has_failed)
+        """Learn from an episode that has crashed a node at a point. A retry may need several episodes to pass.
+
+        A failure is left to `note_rules`, since only the checks tell whether it came after the crash.
+        """
         if has_failed:
             self._failed_crash = crash
             self._retried.append(str(crash))
+        elif self.retry is None:
+            sweep.note_outcome(crash, has_failed=False)
         self._warnings.pop(f"avoided {crash}", None)
 
     def note_pass(self, retry: FailedPoint, is_reached: bool) -> None:
@@ -88,28 +93,33 @@ class FailedPoints:
 
         They have no shapes, since a shape varies by chance, or is just the name of the last point.
         """
-        first_crash_s = self._find_first_suspect_s(cluster, has_failed_round)
-        rules = set()
+        suspects = self._list_suspects(cluster, has_failed_round)
+        after_crash = set()
         without_point = set()
         for name, check in cluster.failed_checks.items():
             for failure in check.failures:
                 rule = format_without_shape(signature_of(name, failure))
-                rules.add(rule)
-                period = failure.period
-                if first_crash_s is None or (period is not None and period.end_s < first_crash_s):
+                earlier = list_earlier_faults(suspects, cluster.onsets.date(name, failure))
+                if any(map(self._is_failed_crash, earlier)):
+                    after_crash.add(rule)
+                if not earlier:
                     without_point.add(rule)
-        sweep.note_rules(self._failed_crash, sorted(rules), sorted(without_point))
+        is_innocent = bool(cluster.failed_checks) and not after_crash
+        sweep.note_rules(None if is_innocent else self._failed_crash, sorted(after_crash), sorted(without_point))
 
-    def _find_first_suspect_s(self, cluster: Judgement, has_failed_round: bool) -> float | None:
-        """Return the time of the first crash at a point that may have made the run fail, or None if there was none."""
+    def _list_suspects(self, cluster: Judgement, has_failed_round: bool) -> list[FaultRow]:
+        """Return the crashes at points that may have made the run fail."""
         faults = cluster.faults
         rounds = cluster.observations.rounds
         # A failure that only the reads after the last round have shown may come from any round.
         if has_failed_round and len(rounds) > 1:
             faults = [fault for fault in faults if fault.begin >= rounds[-2].end]
-        # `FIRST_UPDATES` counts as a point, although its fault has none.
-        is_at_first_updates = self._failed_crash is not None and self._failed_crash.point == FIRST_UPDATES
-        return min((fault.begin for fault in faults if fault.point or is_at_first_updates), default=None)
+        return [fault for fault in faults if fault.point or self._is_failed_crash(fault)]
+
+    def _is_failed_crash(self, fault: FaultRow) -> bool:
+        """`FIRST_UPDATES` counts as a point, although its fault has none."""
+        point = fault.point.name if fault.point else FIRST_UPDATES
+        return self._failed_crash is not None and self._failed_crash.point == point
 
     def list_requests(self, crashes: Collection[str]) -> list[Request | Gap]:
         """Return the points that the run has retried, and the points that it leaves to its campaign."""

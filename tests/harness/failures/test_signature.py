@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from splitbrain import simulate
 from splitbrain.checkers import History, Operation, check
 from splitbrain.checkers.history import Event, display
 from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
@@ -23,10 +24,12 @@ from splitbrain.harness.checks.liveness import (
     unserved_violation,
 )
 from splitbrain.harness.checks.outcome import Check, CheckFailure, failed_check
+from splitbrain.harness.checks.wanted import is_wanted
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.failures.signature import (
     Identity,
     Signature,
+    is_special_case,
     legacy_signature,
     parse_rule_and_shape,
     plain_words,
@@ -118,10 +121,10 @@ def test_a_cluster_that_does_not_recover_is_told_by_what_is_wrong_with_it(violat
 
 
 def test_every_broken_invariant_has_a_rule_of_its_own():
-    rules = [finding.rule({"names": ["n1", "n2"]}) for finding in Finding]
+    rules = [finding.rule() for finding in Finding]
     assert len(set(rules)) == len(rules)
-    assert Finding.ELECTED_BY_FEW.rule({"names": []}).endswith("the durable votes of nobody alone")
-    assert Finding.ELECTED_BY_FEW.rule({"names": ["n1", "n2"]}).endswith("the durable votes of and alone")
+    assert Finding.ELECTED_BY_FEW.legacy_rule({"names": []}).endswith("the durable votes of nobody alone")
+    assert Finding.ELECTED_BY_FEW.legacy_rule({"names": ["n1", "n2"]}).endswith("the durable votes of and alone")
 
 
 def test_what_is_left_out_of_the_words_of_others():
@@ -266,3 +269,21 @@ def test_old_results_without_a_window_are_told_by_their_reason():
     )
     assert first == second
     assert first == Identity("liveness the cluster was not healthy s after the last fault was healed no answer from")
+
+
+@pytest.mark.parametrize("finding", [Finding.COMMITTED_BY_FEW, Finding.ELECTED_BY_FEW])
+@pytest.mark.parametrize("names", [[], ["n1"], ["n1", "n2"], ["n1", "n2", "n3"]])
+def test_a_record_that_counts_the_nodes_of_a_minority_still_covers_its_invariant(finding, names):
+    old = Signature("invariants", finding.legacy_rule({"names": names}))
+    covered = [other for other in Finding if is_special_case(Signature("invariants", other.rule()), old)]
+    assert covered == [finding]
+    assert is_wanted(str(old), Signature("invariants", finding.rule()))
+
+
+@pytest.mark.integration
+def test_an_invariant_has_one_signature_however_many_nodes_had_the_entry():
+    runs = [simulate(mutant="D1", nemesis="none", nodes=nodes, seed=3, time_limit=2) for nodes in (3, 5, 7)]
+    checks = [run.results.checks["invariants"] for run in runs]
+    assert len({check.legacy for check in checks}) > 1
+    assert len({check.identity for check in checks}) == 1
+    assert all(0 < check.failures[0].period.end_s < 2 for check in checks)
