@@ -172,8 +172,8 @@ class GateRunner:
             problems.append(f"has unscoped entries ({unscoped} of {len(entries)}), which apply to every test")
         if legacy:
             problems.append(f"has entries from runs of an earlier release ({legacy} of {len(entries)})")
-        if self._relies_on_first_kind(rows):
-            problems.append("lists only the first kind of operation that a cluster refuses")
+        if self._relies_on_former_signatures(rows):
+            problems.append("accepts failures by the less exact signatures of an earlier release")
         if not problems:
             return []
         file = shell(str(path))
@@ -183,8 +183,8 @@ class GateRunner:
             f"release with `{command}`, review it, and delete the entries that are still unscoped or legacy"
         ]
 
-    def _relies_on_first_kind(self, rows: Sequence[Row]) -> bool:
-        current = msgspec.structs.replace(self.accepted, every_kind=True)
+    def _relies_on_former_signatures(self, rows: Sequence[Row]) -> bool:
+        current = msgspec.structs.replace(self.accepted, exact_signatures=True)
         accepted = ((row, failure) for row in rows for failure in row.failures if self.accepted.accepts(row, failure))
         return not all(current.accepts(row, failure) for row, failure in accepted)
 

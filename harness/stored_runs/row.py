@@ -74,6 +74,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
       `interrupted`. It is empty for an incomplete run.
     - `signatures` are the signatures of all violations, and `signature` is the first of them.
     - `legacy_signatures` has one signature per failed check. It is empty for runs of earlier releases.
+    - `former_signatures` pairs a signature with that of earlier releases, if these blamed a later crash point.
     - `names_dirty_reads` is false for runs of earlier releases, which gave these the signature of a loss.
     - `is_fully_checked` is true for an invalid run that would be valid without the listed violations.
     - `unchecked` says why an invalid run is not. It is empty in rows of earlier releases.
@@ -101,6 +102,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     signature: Signature | None = None
     signatures: tuple[Signature, ...] = ()
     legacy_signatures: tuple[Signature, ...] = ()
+    former_signatures: tuple[tuple[Signature, Signature], ...] = ()
     names_dirty_reads: bool = False
     is_fully_checked: bool = False
     unchecked: str = ""

@@ -27,7 +27,14 @@ from splitbrain.harness.definition.options import RANDOM_TUNING, Options, declar
 from splitbrain.harness.definition.revisions import FIRST, LATEST
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import OUT_OF_MEMORY
-from splitbrain.harness.failures.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
+from splitbrain.harness.failures.signature import (
+    Identity,
+    Signature,
+    all_signatures,
+    legacy_signature,
+    pair_former_signatures,
+    signature_of,
+)
 from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nodes.runtime import Origin
@@ -71,6 +78,10 @@ class _Failure(msgspec.Struct, frozen=True):
     def identity(self) -> Identity | None:
         """The rule and shape of the violation; None in the results of old versions."""
         return None if self.violation is None else convert_or_none(self.violation, Identity)
+
+    @property
+    def former_shape(self) -> str | None:
+        return convert_or_none(self.get_field("legacy_shape"), str)
 
     def get_field(self, name: str) -> object:
         """Return a field of the violation, which may have any type. None if it is absent."""
@@ -203,6 +214,12 @@ class SavedResults(msgspec.Struct, frozen=True):
     def legacy_signatures(self) -> tuple[Signature, ...]:
         """The legacy signature of each failed check; none if an earlier release wrote these results."""
         return tuple(legacy_signature(name, check) for name, check in self._failed_checks if check.legacy)
+
+    @property
+    def former_signatures(self) -> tuple[tuple[Signature, Signature], ...]:
+        """Each signature for which earlier releases blamed another crash point, and what it was then."""
+        checks = self._failed_checks
+        return tuple(pair for name, check in checks for pair in pair_former_signatures(name, (check, *check.others)))
 
     @property
     def is_fully_checked(self) -> bool:

@@ -131,7 +131,7 @@ class Baseline(msgspec.Struct, frozen=True):
 
     `every_check` is true if the file lists every failed check of a run. Older files list only the first, whose entry
     then also accepts the others. Unless the file `names_dirty_reads`, an entry for a loss also accepts dirty reads.
-    Unless it has `every_kind`, an entry for the first kind of operation that a cluster refuses accepts the other kinds.
+    Unless it has `exact_signatures`, an entry also accepts a failure to which earlier releases gave its signature.
     """
 
     baseline: Integer
@@ -139,7 +139,7 @@ class Baseline(msgspec.Struct, frozen=True):
     version: str = VERSION
     every_check: bool = False
     names_dirty_reads: bool = False
-    every_kind: bool = False
+    exact_signatures: bool = False
     warnings: Sequence[AcceptedWarning] = ()
 
     def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
@@ -158,8 +158,7 @@ class Baseline(msgspec.Struct, frozen=True):
             else sorted(legacy, key=lambda first: first.checker == "exits")[:1]  # it used to come after the others
         )
         recovery = [failure for failure in row.failures if failure and is_recovery_failure_of_crash(failure, signature)]
-        if not self.every_kind:
-            recovery += _list_first_kind(row, signature)
+        former = [] if self.exact_signatures else _list_former_signatures(row, signature)
         inherited = [entry for failure in recovery for entry in self.find(row, failure)]
         return [
             entry
@@ -170,6 +169,7 @@ class Baseline(msgspec.Struct, frozen=True):
                 or is_recovery_failure_of_crash(entry.signature, signature)
                 or is_special_case(signature, entry.signature)
                 or (not self.names_dirty_reads and was_named(signature, entry.signature))
+                or entry.signature in former
                 or entry in inherited
             )
             and entry.applies_to(row)
@@ -197,19 +197,20 @@ class Baseline(msgspec.Struct, frozen=True):
         return sorted(set(tested) - used, key=_build_sort_key)
 
 
-def _list_first_kind(row: Row, signature: Signature) -> list[Signature]:
-    """Return the run's first failure of recovery, if this failure differs from it only in the kind of operation.
+def _list_former_signatures(row: Row, signature: Signature) -> list[Signature]:
+    """Return the other signatures under which earlier releases would have listed this failure of the run.
 
-    Earlier releases ended the audit at the first failure, so their baselines have only that signature.
+    They may have blamed a later crash point. They also ended the audit at the first kind of operation that was refused.
     """
+    former = [old for new, old in row.former_signatures if new == signature]
     first = next((failure for failure in row.failures if failure and failure.checker == RECOVERY), signature)
-    if first == signature or signature.checker != RECOVERY:
-        return []
     rules = {re.sub(_KIND_OF_OPERATION, "", failure.rule) for failure in (first, signature)}
-    return [first] if len(rules) == 1 and first.shape == signature.shape else []
+    if signature.checker == RECOVERY and signature != first and len(rules) == 1:
+        former += [first, *_list_former_signatures(row, first)]
+    return former
 
 
-EMPTY_BASELINE = Baseline(SCHEMA, every_check=True, names_dirty_reads=True, every_kind=True)
+EMPTY_BASELINE = Baseline(SCHEMA, every_check=True, names_dirty_reads=True, exact_signatures=True)
 
 
 def read_baseline(path: Path) -> Baseline:
@@ -243,9 +244,9 @@ def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_B
     for row in rows:
         for signature in filter(None, row.failures):
             matches = previous.find(row, signature)
-            other_kind = _list_first_kind(row, signature)
-            outdated = [each for each in matches if each.is_legacy or was_named(signature, each.signature)]
-            if all(entry in outdated or entry.signature in other_kind for entry in matches):
+            former = _list_former_signatures(row, signature)
+            current = [entry for entry in matches if not entry.is_legacy and entry.signature not in former]
+            if all(was_named(signature, entry.signature) for entry in current):
                 note = next((entry.note for entry in matches if entry.note), "")
                 added.append(
                     AcceptedFailure(signature, note, Scope.from_cell(row.cell), legacy=not row.legacy_signatures)

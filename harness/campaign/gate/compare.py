@@ -74,11 +74,14 @@ def _build_failure_matcher(rows: Sequence[Row]) -> Callable[[Row, Signature | No
     old_run_signatures = {signature for row in rows if not row.legacy_signatures for signature in row.failures}
     old_names = {failure for row in rows if not row.names_dirty_reads for failure in row.failures if failure}
     legacy = {signature for row in rows for signature in row.legacy_signatures}
+    former = {old for row in rows for _, old in row.former_signatures}
 
     def occurs(row: Row, signature: Signature | None) -> bool:
         if signature is None:
             return False
         if signature in signatures:
+            return True
+        if signature in former or any((signature, old) in row.former_signatures for old in signatures):
             return True
         if any(is_special_case(signature, general) for general in signatures if general):
             return True

@@ -238,7 +238,7 @@ def test_an_earlier_baseline_accepts_the_kinds_that_its_audits_left_untried(rows
     current = baseline.write_baseline(
         tmp_path / "known.json", [rows("invalid", signature=first, legacy_signatures=(first,))]
     )
-    earlier = msgspec.structs.replace(current, every_kind=False)
+    earlier = msgspec.structs.replace(current, exact_signatures=False)
     both = rows("invalid", signature=first, signatures=(first, further), legacy_signatures=(first,))
     assert earlier.accepts(both, further) == is_accepted
     assert not earlier.accepts(rows("invalid", signature=further, legacy_signatures=(further,)), further)
