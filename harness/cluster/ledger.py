@@ -222,6 +222,13 @@ class DisruptionLedger:
                 self._unsettling.append(excuse)
                 self.note_change()
 
+    def excuse_period(
+        self, node: Node, checks: Sequence[str], reason: str, until: str, period_ns: tuple[int, int]
+    ) -> None:
+        """Excuse the node for a period that is over."""
+        begin, end = (time_ns / 1e9 for time_ns in period_ns)
+        self.excuses.append(Excuse(node=node, checks=tuple(checks), reason=reason, until=until, begin=begin, end=end))
+
     async def withdraw(self, node: Node, until: str, delay_s: float = 0) -> bool:
         """End the node's excuses that last until this, for exits after `delay_s`. Return whether one covers an exit."""
         if not (ending := self._list_open(node, until)):
