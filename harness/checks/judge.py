@@ -45,10 +45,10 @@ from splitbrain.harness.checks.requests import Requests
 from splitbrain.harness.checks.wanted import is_wanted_exit, put_wanted_first
 from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Gap
-from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.nemesis.history import INTERRUPTED, recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.systems.checks import HasCaveats
 
@@ -105,7 +105,7 @@ def judge(
     is_history_in_doubt = any("linearizable" in excuse.checks for excuse in observations.excuses)
     if observations.layer_failure is not None or is_history_in_doubt:  # a violation would be withdrawn
         on_violation = _do_nothing
-    faults = _list_faults(events, observations)
+    faults = [_review_interruption(row, observations.excuses) for row in _list_faults(events, observations)]
     requests = Requests(test, observations, faults, events)
     exits = find_unexplained_exits(observations.exits or (), observations.excuses)
 
@@ -201,6 +201,17 @@ def _list_faults(events: Sequence[Event], observations: RunObservations) -> Sequ
     if observations.is_first_start:  # no client can be answered before there is a cluster
         return [msgspec.structs.replace(row, unanswered=False) for row in fault_rows(events)]
     return fault_rows(events)
+
+
+def _review_interruption(row: FaultRow, excuses: Sequence[Excuse]) -> FaultRow:
+    """Return the row. An action that has failed counts as interrupted only if the ledger excuses that."""
+    if row.evidence is None or INTERRUPTED not in row.evidence:
+        return row
+    own = (excuse for excuse in excuses if excuse.node in row.nodes and excuse.begin <= row.begin <= excuse.end)
+    if use_excuse(own, NEMESIS_CHECK):
+        return row
+    advice = "no other fault is known to have reached it; if it needs other nodes too, start it on these as well"
+    return msgspec.structs.replace(row, evidence=None, trouble=f"{row.evidence[INTERRUPTED]}; {advice}")
 
 
 def _amend_checks(

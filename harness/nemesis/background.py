@@ -20,7 +20,7 @@ class BackgroundAction(Struct):
     prepare_undo: Callable[[], Awaitable[None]] | None = None
     """The same for the undo, if that runs in the background too. The controller clears it once it is done."""
     is_disturbed: bool = False
-    """Whether a node was held or another fault was active, either of which explains why a request fails."""
+    """Whether a node was held or another fault was active, either of which may explain why a request fails."""
     begun: Begun | None = None
     """What is known about the action as it is applied."""
     completion: Completion | None = None

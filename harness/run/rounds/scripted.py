@@ -21,6 +21,7 @@ from splitbrain.harness.run.actors import Actors, probe_undisturbed_cluster
 from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.run.lifecycle import collect_exits, fetch_logs
 from splitbrain.harness.run.operations.fail_fast import is_due_for_check
+from splitbrain.harness.run.rounds.interruptions import excuse_interruptions
 from splitbrain.harness.run.rounds.player import RoundPlayer, create_player
 from splitbrain.harness.run.rounds.scripts import ScriptSource
 from splitbrain.harness.run.rounds.source import FinalStep, RoundSource
@@ -51,6 +52,8 @@ class ScriptedRounds(RoundSource):
         self._is_early_crash = False
         """Whether the round crashes a new cluster right after its first update, before it has synced much."""
         self._has_failed = False
+        self._played_length = 0
+        """The length of the history when the last main phase ended."""
         self._checked_length = 0
         """The length of the history when it was last checked."""
         session.observations.substitutions = scripts.substitutes.substitutions  # the list grows during the run
@@ -96,6 +99,8 @@ class ScriptedRounds(RoundSource):
         operations = session.create_operations(self._choose_pace())
         self._timing, self._played = await self._create_round_player(actors, self._player).play(operations, script)
         observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, session.environment.now_ns()]
+        excuse_interruptions(session.test, session.recorder.peek(self._played_length), session.cluster.ledger)
+        self._played_length = len(session.recorder)
 
     async def _choose_script(self) -> Script:
         session = self._session
