@@ -41,6 +41,8 @@ LEADER: Final = "leader"
 """The keys are read while a node leads, so that the answers come from its own copy."""
 RESTART: Final = "restart"
 """All nodes are restarted before the keys are read again, so that the answers come from their disks."""
+CUSTOM_FAULT: Final = "custom fault"
+"""A custom fault that had worked, and whose last call at a node has failed, works there again."""
 
 MORE_TIME_ADVICE: Final = "raise --recovery-timeout to read more"
 NEVER_SERVED_ADVICE: Final = "run `splitbrain try` to see whether it works without faults"
@@ -58,7 +60,7 @@ class Evidence(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Something that a healed cluster has to do, and its outcome.
 
-    - `kind` is the kind of operation, if the `topic` is about one.
+    - `kind` is the kind of operation, or the name of the custom fault, if the `topic` is about one.
     - `nodes` have met the obligation, or else were asked to. `keys` counts the keys on which it was met.
     - `if_failed` is what a failure does to the run. An obligation that was not tried causes a warning.
     - `problem` says why the obligation was not met, unless another failure is the reason. `advice` says what to do.

@@ -53,7 +53,7 @@ class PointHit(NamedTuple):
 def find_last_hit(faults: Sequence[FaultRow], rounds: Sequence[Round], onset_s: float = math.inf) -> PointHit | None:
     """Return the last crash point that a fault hit before a violation at that time, and in the same round."""
     earlier = list_earlier_faults(faults, onset_s)
-    if any(row.is_closing for row in earlier):
+    if any(row.reads_copies for row in earlier):
         return None  # every round has passed, so the last round is no more suspect than the others
     begin_s = max((played.end for played in rounds[:-1] if played.end < onset_s), default=0)
     for row in reversed(earlier):

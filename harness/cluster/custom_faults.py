@@ -56,6 +56,7 @@ class CustomFaults:
         self._crashing = {name for name, fault in list_custom_faults(cluster.system).items() if fault.may_crash is True}
         self._holds: dict[Node, _Hold] = {}
         self._pending: dict[tuple[str, Node], _Pending] = {}
+        self._failed_calls: set[tuple[str, Node]] = set()
         self._deadline_ns: int | None = None
         """When to stop retrying. It is set once no further fault may start."""
 
@@ -69,10 +70,22 @@ class CustomFaults:
         self._pending[name, node] = _Pending()
         if name in self._crashing:
             await self._hold(name, node)
-        result = await self._call(name, "start", node)
+        try:
+            result = await self._call(name, "start", node)
+        except EnvironmentFailure:
+            self._failed_calls.add((name, node))
+            raise
         if isinstance(result, SkipFault):
             await self._end(name, node)
+        else:
+            self._failed_calls.discard((name, node))
         return result
+
+    def take_failed_calls(self) -> list[tuple[str, Node]]:
+        """Return each fault and node at which `start` has failed and not worked since, and forget them."""
+        failed = sorted(self._failed_calls)
+        self._failed_calls.clear()
+        return failed
 
     def stop(self, name: str, node: Node) -> None:
         """Begin to stop the fault at the node, if it was started there. Returns immediately."""
@@ -102,7 +115,7 @@ class CustomFaults:
         return {name: str(pending.error) for (name, _), pending in self._pending.items()}
 
     def reopen(self) -> None:
-        """Let faults start again after `finish`, for another round of a scenario."""
+        """Let faults start again after `finish`, for another round of a scenario or for the audit."""
         self._deadline_ns = None
 
     @property

@@ -28,6 +28,9 @@ RESOLVED: Final = "resolved"
 IS_CLOSING: Final = "is_closing"
 """The key in a request that marks a fault which only serves to look at every copy at the end (`run.copies`)."""
 
+IS_REPEAT: Final = "is_repeat"
+"""The key that marks a closing fault which instead repeats a failed call (`run.recovery.failed_faults`)."""
+
 ONLY_IF_PROVED: Final = "only if seen"
 """The value of an operation that ends a fault only if there is evidence of it."""
 
@@ -37,7 +40,7 @@ OVERTIME: Final = "overtime"
 _UNSEEN: Final = "unseen"
 
 INTERRUPTED: Final = "interrupted"
-"""The key in evidence for the error of an action that was under way when another fault made it fail."""
+"""The key in evidence for the error of an action that failed while another fault was active."""
 
 STILL_SERVED_BY: Final = "still_served_by"
 """The key in evidence for the processes that a fault missed, and that listen on the port of their node."""
@@ -243,8 +246,8 @@ def find_failed_attempts(events: Iterable[Event]) -> list[tuple[str, Skipped]]:
 
 def list_closing_faults(events: Iterable[Event]) -> list[str]:
     """Return the names of the faults that were attempted in order to look at every copy, each once."""
-    invocations = (invocation for invocation, _ in _pair_operations(events))
-    names = (event.f.partition("-")[2] for event in invocations if IS_CLOSING in extract_request(event))
+    requests = ((invocation.f, extract_request(invocation)) for invocation, _ in _pair_operations(events))
+    names = (f.partition("-")[2] for f, request in requests if IS_CLOSING in request and IS_REPEAT not in request)
     return list(dict.fromkeys(names))
 
 

@@ -16,7 +16,8 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.points import Point
-from splitbrain.harness.nemesis.history import Ended, Evidence, RecordedFault, is_proved, recorded_faults
+from splitbrain.harness.nemesis.fault import NODES
+from splitbrain.harness.nemesis.history import IS_REPEAT, Ended, Evidence, RecordedFault, is_proved, recorded_faults
 from splitbrain.harness.nemesis.option import format_fault
 
 _NS_PER_S = 1e9
@@ -58,7 +59,8 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     fault could not be applied. `lost` describes any part that ended before it was undone. A fault is `unanswered` if no
     client got a reply during it, or shortly before or after: the cluster was already down, so the fault does not count.
     `point` is the crash point at which a node was held when the fault was injected. A fault `is_closing` if it only
-    served to look at every copy at the end of the run. Such a fault does not count either.
+    served to look at every copy at the end of the run. Such a fault does not count either. Neither does a call
+    with which the audit tries a custom fault again, which is closing and `is_repeat`.
     """
 
     fault: str
@@ -75,6 +77,12 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     unanswered: bool = False
     point: Point | UnsetType = UNSET
     is_closing: bool | UnsetType = UNSET
+    is_repeat: bool | UnsetType = UNSET
+
+    @property
+    def reads_copies(self) -> bool:
+        """Whether the fault belongs to the look at every copy."""
+        return bool(self.is_closing) and not self.is_repeat
 
     @property
     def proved(self) -> bool:
@@ -109,7 +117,7 @@ def _build_row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
     return FaultRow(
         fault=fault.name,
         asked=format_fault(fault.name, fault.asked),
-        resolved=begun.description,
+        resolved=begun.description or _list_asked_nodes(fault),
         nodes=begun.nodes,
         begin=begin_ns / _NS_PER_S,
         end=None if stop is None else stop.completed_ns / _NS_PER_S,
@@ -121,7 +129,14 @@ def _build_row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
         unanswered=not impact.has_answer_around(asked_ns, None if stop is None else stop.completed_ns),
         point=begun.point,
         is_closing=fault.is_closing or UNSET,
+        is_repeat=IS_REPEAT in fault.asked or UNSET,
     )
+
+
+def _list_asked_nodes(fault: RecordedFault) -> str:
+    """Return the nodes that the request names. Nothing else is known about a fault that could not be applied."""
+    nodes = fault.asked.get(NODES)
+    return ", ".join(map(str, nodes)) if isinstance(nodes, list | tuple) else ""
 
 
 class ClientImpact:

@@ -253,7 +253,7 @@ def _render_counts(results: Results) -> list[str]:
     """Return the numbers of operations, faults and elections, the faults that were skipped, and the coverage."""
     operations = results.operations
     faults = _count_faults(omit_closing(results.faults)) or "none"
-    if closing := _count_faults(row for row in results.faults if row.is_closing):
+    if closing := _count_faults(row for row in results.faults if row.reads_copies):
         faults += f"; then {closing} to look at every copy"
     skipped: dict[tuple[str, str], list[str]] = {}  # the kinds of one fault share a line if they share the reason
     for name, reason in results.skipped.items():

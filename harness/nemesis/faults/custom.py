@@ -14,11 +14,14 @@ from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.fault import About, NodeFault
-from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.history import Begun, Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 from splitbrain.harness.nodes.warnings import TEARDOWN
 from splitbrain.harness.systems.faults import SkipFault
+
+_RETURNED = "returned"
+"""The key in the evidence for what `start` has returned at each node."""
 
 _ABANDONED_STOP_S = 10.0
 """How long `stop` is retried after Ctrl-C or an error, when the user is waiting for the run to end."""
@@ -47,7 +50,7 @@ class CustomInjection(Injection, frozen=True):
         results = observed.hit or {}
         skipped = {node: str(result) for node, result in results.items() if isinstance(result, SkipFault)}
         returned = {node: result for node, result in results.items() if node not in skipped}
-        return {"returned": returned, **({"skipped": skipped} if skipped else {})} if returned else None
+        return {_RETURNED: returned, **({"skipped": skipped} if skipped else {})} if returned else None
 
     def remains(self, observed: Observations) -> str | None:
         return None
@@ -74,6 +77,12 @@ class CustomFault(NodeFault, frozen=True, kw_only=True):
     def resolve(self, view: ClusterView, random: Random) -> CustomInjection:
         """Choose among the nodes that report their status. At others, `start` would most likely fail."""
         return CustomInjection(choose_nodes(self.target, view.only_responding, random), self.name)
+
+
+def list_successful_nodes(call: Begun) -> list[Node]:
+    """Return the nodes at which this call of a custom fault has worked."""
+    returned = (call.evidence or {}).get(_RETURNED)
+    return list(returned) if isinstance(returned, Mapping) else []
 
 
 @cache
