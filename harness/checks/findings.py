@@ -11,6 +11,7 @@ from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.audit import AUDIT, Audit
 from splitbrain.harness.checks.obligations import (
     CATCH_UP,
+    CUSTOM_FAULT,
     FAILED,
     LEADER,
     MET,
@@ -271,7 +272,7 @@ def _merge_obligations(recoveries: Sequence[Recovery]) -> list[Obligation]:
     kept = [
         obligation
         for obligation in add_findings(earlier).obligations
-        if obligation.topic in (LEADER, RESTART) or _is_noteworthy(obligation)
+        if obligation.topic in (LEADER, RESTART, CUSTOM_FAULT) or _is_noteworthy(obligation)
     ]
     obligations = combine_met([*kept[-_MAX_EARLIER_OBLIGATIONS:], *last.findings.obligations])
     distinct = [each for index, each in enumerate(obligations) if each not in obligations[:index]]

@@ -29,6 +29,7 @@ from splitbrain.harness.run.copies import Copies
 from splitbrain.harness.run.healing import heal, leave_only_lasting_faults
 from splitbrain.harness.run.recovery import examine
 from splitbrain.harness.run.recovery.exits import start_after_expected_exits
+from splitbrain.harness.run.recovery.failed_faults import repeat_failed_faults
 from splitbrain.harness.run.recovery.lasting import examine_under_lasting_faults
 from splitbrain.harness.run.recovery.subject import Healing, Subject
 from splitbrain.harness.run.session import Session
@@ -144,6 +145,15 @@ class FinalPhase:
     async def examine(self, spares_old_keys: bool = False) -> None:
         """Examine the healed cluster, and record which nodes another process has killed."""
         await self._examine(self._create_subject(spares_old_keys))
+
+    async def repeat_failed_faults(self, spares_old_keys: bool) -> None:
+        """Call the custom faults again whose last call has failed, and add the outcome to the latest examination."""
+        findings = await repeat_failed_faults(self._create_subject(), self._actors.nemesis, self._healing)
+        if findings.obligations and self.has_recovered:
+            await self.heal()
+            await self.examine(spares_old_keys)
+        recoveries = self._observations.recoveries
+        recoveries[-1] = replace(recoveries[-1], findings=recoveries[-1].findings + findings)
 
     async def _examine(self, subject: Subject) -> None:
         observations = self._observations

@@ -67,6 +67,7 @@ async def _play_rounds(session: Session, source: RoundSource, actors: Actors, fi
             await final_phase.examine_under_lasting_faults()
             await final_phase.heal()
             await final_phase.examine(spares_old_keys=source.reads_keys_again(final_phase))
+            await final_phase.repeat_failed_faults(spares_old_keys=source.reads_keys_again(final_phase))
             for step in source.list_steps_after_round():  # such as a check of the history so far
                 await step(final_phase)
             if not source.needs_another_round():
