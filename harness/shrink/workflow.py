@@ -62,7 +62,7 @@ def shrink(
     `prepare` is called with the name of the chosen environment before anything runs, since `local` needs this process
     to be in a private namespace. Ctrl-C ends the search, and the result so far is saved.
     """
-    if not _uses_simulator(failure.artefact.definition, request):
+    if not uses_simulator(failure.artefact.definition, request.environment, request.system):
         confirmed = _confirm_test(failure.artefact, request)
         prepare(confirmed.environment)
         with _reserve_directory(request, say) as create_directory:
@@ -77,13 +77,17 @@ def shrink(
         return save_shrunk_run(summary, test, original.target, create_directory(test), say)
 
 
-def _uses_simulator(recorded: Test, request: Request) -> bool:
-    """Return whether to shrink in the simulator: as requested, or else for a simulated run or the built-in Raft."""
-    if request.environment is not None:
-        return request.environment == SimEnvironment.name
-    is_built_in = request.system in (None, recorded.system) and can_simulate(recorded.system) and not recorded.client
-    needs_files = recorded.needs_disk_layer or recorded.needs(Capability.DATA)
-    return (is_built_in and not needs_files) or recorded.environment == SimEnvironment.name
+def uses_simulator(recorded: Test, environment: str | None = None, system: str | None = None) -> bool:
+    """Return whether the test is shrunk in the simulator, given the options of `splitbrain shrink`. Runs no user code.
+
+    By default, that holds for a simulated run, and for a run of the built-in Raft that needs no real files.
+    """
+    if environment is not None:
+        return environment == SimEnvironment.name
+    if recorded.environment == SimEnvironment.name:
+        return True
+    is_built_in = system in (None, recorded.system) and can_simulate(recorded.system) and not recorded.client
+    return is_built_in and not (recorded.needs_disk_layer or recorded.needs(Capability.DATA))
 
 
 def _confirm_test(artefact: Artefact, request: Request) -> Test:

@@ -6,7 +6,13 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from splitbrain.harness.campaign import shrink
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.artefact import read_artefact
 from support.campaigns import the_campaign
 
 FAILING = (
@@ -61,3 +67,17 @@ def test_nothing_is_shrunk_without_a_budget_or_if_it_is_accepted(splitbrain):
     _, out, _ = splitbrain("campaign", "--resume", "--shrink-budget", 9, "--gate", "--baseline", "known.json")
     assert "2 known failures" in out
     assert list(Path("store").rglob("shrunk")) == []
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("budgets", "expected"), [((9, 0), []), ((9, 5), ["--wall"]), ((0, 5), ["--wall"])])
+def test_a_run_that_needs_the_disk_layer_has_only_the_budget_of_real_nodes(splitbrain, monkeypatch, budgets, expected):
+    splitbrain("campaign", *FAILING, "--shrink-budget", 0)
+    for path in the_campaign(Path("store")).glob("*/artefact.json"):
+        artefact = read_artefact(path)
+        on_disks = define(Options(env="local", nemesis="explore:points-service"), artefact.seed)
+        save(path, replace(artefact, definition=on_disks))
+    commands = []
+    monkeypatch.setattr(shrink, "_run_splitbrain", lambda arguments, *_: commands.append(arguments) or "")
+    splitbrain("campaign", "--resume", "--shrink-budget", budgets[0], "--shrink-wall", budgets[1])
+    assert sorted({word for command in commands for word in command if word in ("--wall", "--budget")}) == expected
