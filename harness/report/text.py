@@ -25,7 +25,7 @@ from splitbrain.harness.definition.command_lines import (
     user_code_flags,
 )
 from splitbrain.harness.definition.test import Test
-from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.failures.signature import Signature, signature_of
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
@@ -61,6 +61,12 @@ _FAILURE_MEANING = {
     "recovery": "the cluster did not recover",
     "log-patterns": "a node logged a fatal error",
 }
+
+_OUTAGE_MEANING = {
+    "while no fault was in force": "the cluster stalled",
+    "while only ": "the cluster did not serve under a persistent fault",
+}
+"""The failures of the check `recovery` after which the cluster may well have recovered, by words of their rules."""
 
 SCREEN_LINES = 40
 """The length to which `render_screen` shortens a failing run."""
@@ -201,11 +207,16 @@ def verdict_line(results: Results) -> str:
 
 
 def meaning(
-    verdict: Verdict, failed_checks: Collection[str], isolation: str | None = None, is_about_order: bool = True
+    verdict: Verdict,
+    failed_checks: Collection[str],
+    isolation: str | None = None,
+    is_about_order: bool = True,
+    outage: str | None = None,
 ) -> str:
     """Return what a verdict says about the system, given the names of the checks that failed, in order.
 
-    `is_about_order` is false if the history was checked for something weaker than linearizability.
+    `is_about_order` is false if the history was checked for something weaker than linearizability. `outage` is the
+    result of `name_outage`.
     """
     if next(iter(failed_checks), None) == "exits":
         return _FAILURE_MEANING["exits"]
@@ -215,7 +226,17 @@ def meaning(
         return (_MEANING if is_about_order else _PROPERTY_MEANING)[verdict]
     if "invariants" in failed_checks:
         return "the nodes violated Raft's guarantees"
-    return next((text for name, text in _FAILURE_MEANING.items() if name in failed_checks), "a custom check failed")
+    meanings = _FAILURE_MEANING if outage is None else _FAILURE_MEANING | {"recovery": outage}
+    return next((text for name, text in meanings.items() if name in failed_checks), "a custom check failed")
+
+
+def name_outage(results: SavedResults) -> str | None:
+    """Return what the check `recovery` has found, if that is an outage during the run, and no failure to recover."""
+    check = results.checks.get("recovery")
+    if check is None or check.verdict is not Verdict.INVALID:
+        return None
+    rule = signature_of("recovery", check).rule
+    return next((text for words, text in _OUTAGE_MEANING.items() if words in rule), None)
 
 
 def label_check(name: str, promise: str) -> str:

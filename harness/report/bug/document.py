@@ -26,7 +26,7 @@ from splitbrain.harness.report.crash_text import (
     format_operation,
     format_operations,
 )
-from splitbrain.harness.report.text import meaning, omit_middle
+from splitbrain.harness.report.text import meaning, name_outage, omit_middle
 from splitbrain.harness.safety import escape
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none
 from splitbrain.harness.systems import SYSTEMS
@@ -154,7 +154,7 @@ class Document:
         identity = self._failed[self._check].identity
         if identity and identity.rule and self._check in ("linearizable", "exits"):
             return identity.rule
-        return meaning(Verdict.INVALID, [self._check])
+        return meaning(Verdict.INVALID, [self._check], outage=name_outage(self._results))
 
     def _describe_setup(self) -> dict[str, str]:
         test = self._test

@@ -70,7 +70,7 @@ from splitbrain.harness.report.page.recheck import (
     list_failed_checks,
 )
 from splitbrain.harness.report.page.timelines import build_node_timeline, read_node_timeline
-from splitbrain.harness.report.text import describe_subject, label_check, meaning
+from splitbrain.harness.report.text import describe_subject, label_check, meaning, name_outage
 from splitbrain.harness.safety.escape import shell, short
 from splitbrain.harness.safety.untrusted import BadRecord, node_files
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
@@ -165,7 +165,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     content = PageText(
         title=f"{directory.parent.name} {directory.name}: {results.verdict if results else 'incomplete'}",
         verdict=results.verdict if results else "incomplete",
-        heading=meaning(results.verdict, list_failed_checks(results), isolation, is_about_order)
+        heading=meaning(results.verdict, list_failed_checks(results), isolation, is_about_order, name_outage(results))
         if results
         else "no results yet",
         sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
@@ -439,12 +439,12 @@ def _render_check(
     name: str, results: SavedResults, history: History, data: PageData, violation: Period | None, promise: str
 ) -> str:
     """Render the section of a check that is not valid, and that has no counterexample."""
-    if name == "recovery":
+    check = results.checks[name]
+    if name == "recovery" and check.verdict is Verdict.INVALID and not name_outage(results):
         failed = [op for op in history.operations[-1000:] if not _is_answered(op)][-_MAX_FAILED_OPERATIONS:]
         scale = TimeScale.from_history(history)
         context = describe_liveness_failure(history.operations, scale, data.faults, data.nodes)
         return render_liveness_failure(context, failed)
-    check = results.checks[name]
     context = describe_period(violation, data.faults, data.nodes) if violation else []
     label = label_check(name, promise)
     return render_failed_check(label, check.reason, check.detail, context, is_unknown=check.verdict is Verdict.UNKNOWN)
