@@ -36,6 +36,7 @@ from splitbrain.harness.failures.signature import (
     signature_of,
     without_details,
 )
+from splitbrain.harness.replay.recurrence import tally_replays
 from splitbrain.harness.systems.base import Problem
 
 
@@ -287,3 +288,10 @@ def test_an_invariant_has_one_signature_however_many_nodes_had_the_entry():
     assert len({check.legacy for check in checks}) > 1
     assert len({check.identity for check in checks}) == 1
     assert all(0 < check.failures[0].period.end_s < 2 for check in checks)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("recorded", "failed"), [(Finding.ACKED_OTHER_ENTRY, 1), (Finding.TWO_LEADERS, 0)])
+def test_a_replay_fails_as_recorded_if_it_breaks_the_same_invariant(recorded, failed):
+    results = simulate(mutant="D1", nemesis="none", nodes=3, seed=3, time_limit=2).results
+    assert tally_replays(Signature("invariants", recorded.rule()), [results]).failed == failed
