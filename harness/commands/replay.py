@@ -37,7 +37,7 @@ from splitbrain.harness.replay.recurrence import (
     GOOD,
     Tally,
     bisect_code,
-    find_replayed_failure,
+    find_recurrence,
     tally_replays,
 )
 from splitbrain.harness.replay.search import search_seeds
@@ -259,7 +259,7 @@ class Replay:
         return tally_replays(self.artefact.failure, self.outcomes, self.artefact.has_old_name)
 
     def _find_recurrence(self, results: Results) -> Signature | None:
-        return find_replayed_failure(self.artefact.failure, results, has_old_name=self.artefact.has_old_name)
+        return find_recurrence(self.artefact.failure, results, has_old_name=self.artefact.has_old_name)
 
     @property
     def difference(self) -> Difference | None:

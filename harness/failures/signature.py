@@ -137,13 +137,22 @@ def is_special_case(failure: Signature, general: Signature) -> bool:
     If two writes overlap, either may be the later one. A dirty read of one can then be explained as a stale read too,
     which is how earlier releases named it. No acknowledged write is lost under either explanation.
 
-    Earlier releases also gave an invariant about majorities one signature for each size of the minority.
+    A run reports only the first rule that it breaks of each of Raft's invariants, and chance decides which rule that is.
+    So all rules of an invariant cover each other.
     """
     if failure.checker == general.checker == "invariants":
-        return without_node_count(failure.rule) == without_node_count(general.rule)
+        return _name_invariant(failure.rule) == _name_invariant(general.rule)
     if failure != _CONCURRENT_DIRTY_READ or general.checker != failure.checker:
         return False
     return general.rule in _RULES_OF_WRONG_READS and general.shape in _SHAPES_OF_READS
+
+
+def _name_invariant(rule: str) -> str:
+    """Return the name with which the rule of an invariant begins."""
+    from splitbrain.checkers.raft.violations import Property
+
+    names = (invariant.value[0] for invariant in Property)
+    return next((name for name in names if rule.startswith(f"{name} ")), rule)
 
 
 def without_node_count(text: str) -> str:

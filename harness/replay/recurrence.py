@@ -7,7 +7,6 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.outcome import BrokenInvariants
 from splitbrain.harness.checks.results import Results
 from splitbrain.harness.failures.rate import upper_bound
 from splitbrain.harness.failures.signature import (
@@ -60,25 +59,10 @@ class Tally(msgspec.Struct, frozen=True):
 def tally_replays(failure: Signature | None, outcomes: Sequence[Results], has_old_name: bool = False) -> Tally:
     """Count the outcomes of the replays of a run whose signature was `failure`."""
     invalid = [results for results in outcomes if results.verdict == Verdict.INVALID]
-    same = [find_replayed_failure(failure, results, has_old_name) is not None for results in invalid]
+    same = [find_recurrence(failure, results, has_old_name=has_old_name) is not None for results in invalid]
     conclusive = sum(results.verdict != Verdict.UNKNOWN for results in outcomes)
     low, high = confidence_interval(sum(same), conclusive)
     return Tally(failure, sum(same), len(same) - sum(same), conclusive, len(outcomes) - conclusive, low, high)
-
-
-def find_replayed_failure(recorded: Signature | None, results: Results, has_old_name: bool) -> Signature | None:
-    """Return the signature with which a replay has the recorded failure, or breaks the same invariant.
-
-    A run reports only the first rule that it breaks of each invariant, and chance decides which rule that is.
-    """
-    same = find_recurrence(recorded, results, has_old_name=has_old_name)
-    if same is not None or recorded is None or recorded.checker not in results.failed_checks:
-        return same
-    for failure in results.failed_checks[recorded.checker].failures:
-        violation = failure.violation
-        if isinstance(violation, BrokenInvariants) and recorded.rule.startswith(f"{violation.invariants[0].name} "):
-            return signature_of(recorded.checker, failure)
-    return None
 
 
 def find_recurrence(

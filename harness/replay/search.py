@@ -12,7 +12,7 @@ from typing import NamedTuple
 from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature
-from splitbrain.harness.replay.recurrence import find_replayed_failure
+from splitbrain.harness.replay.recurrence import find_recurrence
 from splitbrain.harness.store import RunDirectory, Say, create_run_directory
 
 
@@ -50,7 +50,7 @@ def search_seeds(
                 directory = create_run_directory(store, test.name, say=say)
                 results = execute(test, directory)
                 runs.append((directory, results))
-                if find_replayed_failure(failure, results, has_old_name=has_old_name):
+                if find_recurrence(failure, results, has_old_name=has_old_name):
                     found = test
                 say(f"seed {test.seed}: {results.verdict}: {directory.path}: {results.reason}")
                 if found is not None:
