@@ -1,7 +1,7 @@
 """Whether a cluster answered its clients, and the violations of one that did not recover, stalled or crashed.
 
-Their rules are part of signatures, and must never change; see `checks.outcome`. Some rules read oddly, as in
-"not healthy s after", because they are the sentences of an early release without their numbers.
+Their rules are part of signatures, and must never change; see `checks.outcome`. Some rules are the sentences of
+an early release without their numbers, as in "not healthy s after". `failures.signature` rewords them for display.
 
 A stall is a period in which no fault was active, but client operations kept failing.
 

@@ -24,6 +24,7 @@ from splitbrain.harness.failures.signature import (
     all_signatures,
     legacy_signature,
     pair_former_signatures,
+    reword_signature,
     signature_of,
     without_node_count,
 )
@@ -36,7 +37,8 @@ def format_without_shape(signature: Signature) -> str:
 
 def is_wanted(wanted: str, signature: Signature) -> bool:
     """Return whether `wanted` is this signature, with or without its shape, or just its check."""
-    return without_node_count(wanted) in (str(signature), format_without_shape(signature), signature.checker)
+    wanted = reword_signature(without_node_count(wanted))  # an earlier release may have printed it
+    return wanted in (str(signature), format_without_shape(signature), signature.checker)
 
 
 def has_wanted(wanted: str, checks: Mapping[str, Check]) -> bool:

@@ -43,6 +43,16 @@ _ROW = (
 For example: `  > 1.20 .. 1.35  3: write [x] 5 -> ok @7`.
 """
 
+REWORDINGS = {" s after the last ": " in time after the last ", " within s while ": " in time while "}
+"""Some stored rules are sentences without their numbers. They must never change, so they are reworded when shown."""
+
+
+def reword_signature(text: str) -> str:
+    """Return a rule, or a part of a signature, as it is shown."""
+    for stored, shown in REWORDINGS.items():
+        text = text.replace(stored, shown)
+    return text
+
 
 class Signature(msgspec.Struct, frozen=True, order=True):
     """The check that failed, the rule that was violated, and the shape of the counterexample."""
@@ -52,7 +62,7 @@ class Signature(msgspec.Struct, frozen=True, order=True):
     shape: str = ""
 
     def __str__(self) -> str:
-        return f"{self.checker}: {self.rule}" + (f" ({self.shape})" if self.shape else "")
+        return f"{self.checker}: {reword_signature(self.rule)}" + (f" ({self.shape})" if self.shape else "")
 
 
 class Identity(msgspec.Struct, frozen=True):

@@ -14,7 +14,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.failures.signature import Signature, reword_signature
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import AT, NODES, ON, find_target
@@ -61,6 +61,7 @@ def read_failure(path: Path, check: str | None = None, same_shape: bool = False,
 
     An exact match of `text` is preferred. Raises `UsageError` if there is no such failure.
     """
+    text = reword_signature(text)
     artefact = read_artefact(path)
     run, results = find_run(path, artefact) or (None, None)
     failures = results.signatures if results else (artefact.failure,)

@@ -19,6 +19,7 @@ import msgspec
 
 from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.failures.signature import REWORDINGS, reword_signature
 from splitbrain.harness.nemesis.option import is_exploring
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord, MissingRecord, is_text, require_file
@@ -129,7 +130,10 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
         if self.exactly is not None:
             conditions.append(("cell = ?", [str(self.exactly)]))
         if self.signature is not None:
-            conditions.append(("instr(signature, ?)", [self.signature]))
+            # Both the filter and the entries that an earlier release has made may have the stored wording.
+            column = "replace(" * len(REWORDINGS) + "signature" + ", ?, ?)" * len(REWORDINGS)
+            rewordings = [text for pair in REWORDINGS.items() for text in pair]
+            conditions.append((f"instr({column}, ?)", [*rewordings, reword_signature(self.signature)]))
         text = " AND ".join(condition for condition, _ in conditions) or "1"
         return text, [value for _, values in conditions for value in values]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from types import SimpleNamespace
 
 import pytest
@@ -295,3 +296,25 @@ def test_an_invariant_has_one_signature_however_many_nodes_had_the_entry():
 def test_a_replay_fails_as_recorded_if_it_breaks_the_same_invariant(recorded, failed):
     results = simulate(mutant="D1", nemesis="none", nodes=3, seed=3, time_limit=2).results
     assert tally_replays(Signature("invariants", recorded.rule()), [results]).failed == failed
+
+
+@pytest.mark.parametrize(
+    "violation",
+    [
+        unserved_violation([7], 60, "operation"),
+        lasting_fault_violation([7], 60, ["slow"]),
+        unhealthy_violation("no leader", (), 60, "operation"),
+    ],
+)
+def test_a_rule_that_has_lost_its_number_is_shown_without_the_unit_and_found_either_way(violation):
+    signature = Signature("recovery", violation.rule)
+    assert "s" in violation.rule.split()
+    assert "s" not in str(signature).split()
+    assert is_wanted(str(signature), signature)
+    assert is_wanted(f"recovery: {violation.rule}", signature)
+
+
+def test_the_rules_of_one_invariant_cover_each_other():
+    signatures = {finding: Signature("invariants", finding.rule()) for finding in Finding}
+    for first, second in product(Finding, repeat=2):
+        assert is_special_case(signatures[first], signatures[second]) == (first.property is second.property)
