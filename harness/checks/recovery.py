@@ -40,7 +40,7 @@ from splitbrain.harness.checks.outcome import Check, CheckFailure, LivenessViola
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.ledger import RECOVERY, RUN_ENDS, use_excuse
 from splitbrain.harness.definition.test import Test
-from splitbrain.harness.nemesis.history import list_closing_faults, recorded_faults
+from splitbrain.harness.nemesis.history import RecordedFault, list_closing_faults, recorded_faults
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.workloads import WORKLOADS
@@ -66,7 +66,8 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
         else:
             failed.append(failure)
     if failed:
-        return failed_check([each for check in failed for each in check.failures], is_complete=not excused)
+        is_complete = not excused and _find_unhealed_fault(events) is None
+        return failed_check([each for check in failed for each in check.failures], is_complete=is_complete)
     if excused:
         return excused[0]
     if not observations.after_healing:
@@ -89,9 +90,9 @@ def _explain_untested(test: Test, observations: RunObservations, events: Sequenc
     """Return why the run says nothing about the cluster's recovery, or None if recovery was tested."""
     if observations.failure is not None:
         return f"the run was aborted: {observations.failure}"
-    for fault in recorded_faults(events):
-        if fault.undo_error is not None:
-            return f"recovery was not tested: {fault.name} was not healed: {fault.undo_error}"
+    unhealed = _find_unhealed_fault(events)
+    if unhealed is not None and not add_findings(_list_fair(observations, events)).failures:
+        return f"recovery was not tested: {unhealed.name} was not healed: {unhealed.undo_error}"
     findings = add_findings(observations.after_healing)
     if not findings.failures:
         return None
@@ -107,10 +108,22 @@ def _explain_untested(test: Test, observations: RunObservations, events: Sequenc
     return None
 
 
+def _find_unhealed_fault(events: Sequence[Event]) -> RecordedFault | None:
+    return next((fault for fault in recorded_faults(events) if fault.undo_error is not None), None)
+
+
+def _list_fair(observations: RunObservations, events: Sequence[Event]) -> Sequence[Recovery]:
+    """Return the examinations that ended before any fault that was not healed, such as one of the closing faults."""
+    unhealed = _find_unhealed_fault(events)
+    if unhealed is None:
+        return observations.recoveries
+    return [each for each in observations.after_healing if 0 < each.findings.end_ns <= unhealed.start.invoked_ns]
+
+
 def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> list[tuple[int, Check]]:
     """Return each failure to serve with its time: the failures of the examinations, and then the stalls."""
     failures = []
-    for recovery in observations.recoveries:
+    for recovery in _list_fair(observations, events):
         if check := describe_failure(test, recovery, events):
             failures.append((recovery.findings.end_ns, check))
         if recovery.findings.is_unhealthy:

@@ -147,7 +147,7 @@ def is_special_case(failure: Signature, general: Signature) -> bool:
     If two writes overlap, either may be the later one. A dirty read of one can then be explained as a stale read too,
     which is how earlier releases named it. No acknowledged write is lost under either explanation.
 
-    A run reports only the first rule that it breaks of each of Raft's invariants, and chance decides which rule that is.
+    A run reports only the first rule that it breaks of each invariant of Raft, and chance decides which rule that is.
     So all rules of an invariant cover each other.
     """
     if failure.checker == general.checker == "invariants":

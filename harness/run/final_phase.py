@@ -149,7 +149,7 @@ class FinalPhase:
     async def repeat_failed_faults(self, spares_old_keys: bool) -> None:
         """Call the custom faults again whose last call has failed, and add the outcome to the latest examination."""
         findings = await repeat_failed_faults(self._create_subject(), self._actors.nemesis, self._healing)
-        if findings.obligations and self.has_recovered:
+        if findings.obligations and self._can_bear_faults:
             await self.heal()
             await self.examine(spares_old_keys)
         recoveries = self._observations.recoveries

@@ -170,7 +170,7 @@ def _warn_of_overload(environment: Environment, failure: StepFailed) -> None:
     """Warn if the step has failed by a timeout on an overloaded machine, since the adapter may then be right."""
     if environment.policy.depends_on_load and blames_timeout(str(failure)):
         for gap in report_load(read_load()):
-            environment.warnings.add(gap.topic, str(gap))
+            environment.warnings.add(gap.topic, gap.message, gap.advice)
 
 
 def run_smoke_test(

@@ -26,6 +26,8 @@ The `audit` is the stage that follows once the cluster is healthy. It is a list 
     updates      reads keys that no operation shows without changing them, such as queues
     convergence  the final reads of an eventually consistent system
 
+`failed_faults` has one more obligation, which follows the examination: a custom fault that has failed works again.
+
 `early_probes` and `early_reads` are the audit of early revisions. The stages of `unaudited` stand in for an audit.
 """
 

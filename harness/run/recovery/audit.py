@@ -23,6 +23,7 @@ from splitbrain.harness.checks.findings import Findings, report_doubt, report_ob
 from splitbrain.harness.checks.obligations import (
     ANY_NODE,
     CATCH_UP,
+    CUSTOM_FAULT,
     FAILED,
     MET,
     NOT_TRIED,
@@ -336,7 +337,8 @@ class _Audit:
         workload = self._workload
         for failure in self._attempt.failures:
             is_update = workload.read_kind is not None and failure.kind not in workload.reads
-            if not is_update or failure.topic not in (ANY_NODE, ONE_NODE, SIZE):
+            is_harmless = failure.topic == CUSTOM_FAULT or (is_update and failure.topic in (ANY_NODE, ONE_NODE, SIZE))
+            if not is_harmless:
                 return report_untried("some keys could not be checked at every node that has them")
         return Findings()
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import NamedTuple
 
 from splitbrain.harness.checks.findings import Findings, report_obligations
-from splitbrain.harness.checks.obligations import CUSTOM_FAULT, FAILED, MET, NOT_TRIED, Obligation
+from splitbrain.harness.checks.obligations import CUSTOM_FAULT, FAILED, MET, NOT_TRIED, Evidence, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.fault import NODES
 from splitbrain.harness.nemesis.faults.custom import list_successful_nodes
@@ -49,7 +49,8 @@ async def repeat_failed_faults(subject: Subject, nemesis: Nemesis, healing: Heal
             continue
         if healing.has_unhealed_fault or not await repeat.is_possible():
             # The call would fail for a reason that the examination reports.
-            obligations.append(Obligation(topic=CUSTOM_FAULT, outcome=NOT_TRIED, kind=name, nodes=(node,)))
+            untried = Obligation(topic=CUSTOM_FAULT, outcome=NOT_TRIED, kind=name, nodes=(node,), is_blocked=True)
+            obligations.append(untried)
         else:
             obligations.append(await repeat.meet(node))
     custom_faults.take_failed_calls()  # these calls have their obligations
@@ -167,11 +168,12 @@ class _Repeat:
         build = self._prepare_obligation(call.node)
         if call.has_worked:
             return build(outcome=MET)
+        evidence = Evidence(node=call.node)
         if call.skipped is not None:
             problem = f"{name} had failed, and was skipped when it was called again: {call.skipped}"
-            return build(outcome=NOT_TRIED, problem=problem, advice=_SKIPPED_ADVICE)
+            return build(outcome=NOT_TRIED, problem=problem, advice=_SKIPPED_ADVICE, evidence=evidence)
 
-        build_failure = partial(build, outcome=FAILED, advice=_SKIP_ADVICE)
+        build_failure = partial(build, outcome=FAILED, advice=_SKIP_ADVICE, evidence=evidence)
         if self._is_proven(call.node, call.leaders):
             problem = f"the custom fault {name}, which had worked, keeps failing: {call.error}"
             return build_failure(problem=problem, rule=f"the custom fault {name} no longer works")

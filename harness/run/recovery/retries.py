@@ -19,7 +19,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.obligations import FAILED, MET, Obligation
+from splitbrain.harness.checks.obligations import FAILED, MET, NOT_TRIED, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.clock import LAST_TRIES_S
