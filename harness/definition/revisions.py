@@ -94,6 +94,8 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether a run that has failed still does all that it can of its audit, so that no other failure is hidden."""
     repeats_failed_faults: bool = False
     """Whether a custom fault that had worked, and whose last call failed, is called again in the healed cluster."""
+    steers_by_wrong_clocks: bool = False
+    """Whether the checks that end a wait or a run early consult the ledger about clocks, as the final check does."""
 
 
 _FIRST = Behaviour()
@@ -147,7 +149,7 @@ _NINTH = replace(
     updates_whole_sample=True,
     times_updates_from_heal=True,
 )
-_TENTH = replace(_NINTH, continues_after_failure=True, repeats_failed_faults=True)
+_TENTH = replace(_NINTH, continues_after_failure=True, repeats_failed_faults=True, steers_by_wrong_clocks=True)
 
 BEHAVIOURS: Mapping[int, Behaviour] = dict(
     enumerate([_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH], start=1)
