@@ -6,6 +6,7 @@ from enum import StrEnum
 from itertools import chain
 from typing import TYPE_CHECKING
 
+from splitbrain.checkers.history.clocks import WrongClock
 from splitbrain.checkers.history.display import pluralize
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
@@ -117,6 +118,7 @@ class Result:
     schedule: Sequence[int] = field(default=(), repr=False)
     failures: Sequence[Failure] = field(default=(), repr=False)
     _was_unknown: bool = field(default=False, repr=False)
+    _excuses: Sequence[WrongClock] = field(default=(), repr=False)
 
     def __post_init__(self) -> None:
         if type(self.verdict) is not Verdict:  # a custom check may give the plain word, which `is` would not match

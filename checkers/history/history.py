@@ -21,6 +21,7 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history.clocks import WrongClock
 from splitbrain.checkers.history.columnar.arrays import group_by_key
 from splitbrain.checkers.history.columnar.codes import TYPE_BITS
 from splitbrain.checkers.history.columnar.columns import (
@@ -61,6 +62,19 @@ class FaultEvent(NamedTuple):
     name: str
 
 
+class Faults(NamedTuple):
+    """What a history knows about faults: the `events` of the nemesis, and the `wrong_clocks` in the run's ledger.
+
+    `wrong_clocks` is None for a history that comes without a ledger, such as a file of Jepsen.
+    """
+
+    events: Sequence[FaultEvent] = ()
+    wrong_clocks: Sequence[WrongClock] | None = None
+
+
+_NO_FAULTS = Faults()
+
+
 class History:
     """A well-formed history: operations in the order in which they were called.
 
@@ -80,7 +94,7 @@ class History:
         source: str,
         columns: "Columns | None" = None,
         note: str = "",
-        faults: Sequence[FaultEvent] = (),
+        faults: Faults = _NO_FAULTS,
     ) -> None:
         self.operations = operations
         self.source = source
@@ -113,7 +127,8 @@ class History:
         recorded = RecordedOperations(recording, pairs.calls, pairs.ends)
         operations = materialize_if_short(recorded)
         columns = Columns(operations, *recorded.key_column(), pairs.events)
-        return cls(operations, recording.source, columns, recording.describe_disorder(), _list_faults(recording))
+        faults = Faults(_list_faults(recording))
+        return cls(operations, recording.source, columns, recording.describe_disorder(), faults)
 
     @classmethod
     def of_operations(cls, operations: Iterable[Operation], source: str = "history") -> "History":
@@ -204,6 +219,12 @@ class KeySplit:
             operations = materialize_if_short(operations)
         columns = self.whole.columns.at(operations, indexes, events)
         return History(operations, self.whole.source, columns, faults=self.whole.faults)
+
+
+def attach_wrong_clocks(history: History, clocks: Sequence[WrongClock] | None) -> History:
+    """Return a copy of the history that knows all periods in which a clock was wrong. None means that nobody does."""
+    faults = history.faults._replace(wrong_clocks=clocks)
+    return History(history.operations, history.source, history.columns, history.note, faults)
 
 
 def _list_faults(recording: Recording) -> list[FaultEvent]:

@@ -7,6 +7,7 @@ from pathlib import PurePath
 from typing import NamedTuple
 
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.clocks import WrongClock
 from splitbrain.checkers.history.display import format_key, one_line, pluralize
 from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.models import Model
@@ -74,19 +75,22 @@ def check_properties(history: History, model: Model, all_keys: bool) -> Result:
     """
     checker = _CHECKERS[model.datatype]
     size = len(history)
-    result = partial(Result, engine=ENGINE, why=WHY, operations=size)
     contradictions: list[Contradiction] = []
     undecided: list[Undecided] = []
+    excuses: list[WrongClock] = []
     claim = checker.claim
     for finding in checker.find(history, model):
         if isinstance(finding, Caveat):
             claim += f"; {finding.clause}"
+            excuses += finding.excuses
         elif isinstance(finding, Undecided):
             undecided.append(finding)
         else:
             contradictions.append(finding)
             if not (all_keys or checker.finds_all):
                 break
+
+    result = partial(Result, engine=ENGINE, why=WHY, operations=size, _excuses=tuple(excuses))
     if contradictions:
         kinds = {contradiction.anomaly: contradiction for contradiction in reversed(contradictions)}
         first, *others = (_build_violation(c, history, model) for c in contradictions if kinds[c.anomaly] is c)

@@ -6,6 +6,9 @@ a read is final if it is the last operation of its process on the key.
 A key may have several series of final reads, such as one before and one after a restart. An indeterminate update may
 take effect until the last series begins. That series has the last read of each process, unless the process crashed
 later, or a fault came between its read and the key's last.
+
+A delete that must win may still lose if wrong clocks explain that. A run lists them in its ledger. Only in a history
+without a ledger does the name of a fault count, and the result then names that fault.
 """
 
 from bisect import bisect_left
@@ -13,14 +16,53 @@ from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
-from splitbrain.checkers.history import NEMESIS, NEVER, History, Operation
+from splitbrain.checkers.history import NEMESIS, History, Operation
+from splitbrain.checkers.history.clocks import WrongClock, explain_reordering, is_named_like_clock_fault
+from splitbrain.checkers.history.display import format_value, pluralize
+from splitbrain.checkers.history.history import FaultEvent, Faults
 from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.properties import FINAL_READ, EventualModel
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
 
 UNMARKED_ADVICE = f"record final reads as {FINAL_READ}, or let every process end with one"
-_CLOCK_WORDS = ("clock", "skew", "bump", "strobe", NEMESIS)
-"""An operation of the nemesis may be a clock fault if its name contains one of these. The last stands for no name."""
+_RESURRECTIONS = (AnomalyName.RESURRECTED_VALUE, AnomalyName.RESURRECTED_ELEMENT)
+
+
+class ClockExcuses(NamedTuple):
+    """The reasons for which a delete may lose: the ledger's `wrong_clocks`, or else a fault that is `suspected`."""
+
+    wrong_clocks: Sequence[WrongClock] = ()
+    suspected: FaultEvent | None = None
+
+    @classmethod
+    def from_faults(cls, faults: Faults) -> "ClockExcuses":
+        if faults.wrong_clocks is not None:
+            return cls(faults.wrong_clocks)
+        # Jepsen's text formats give no fault a name.
+        suspects = (fault for fault in faults.events if fault.name == NEMESIS or is_named_like_clock_fault(fault.name))
+        return cls(suspected=next(suspects, None))
+
+    @property
+    def exist(self) -> bool:
+        return bool(self.wrong_clocks) or self.suspected is not None
+
+    def cover(self, write: Operation, delete: Operation) -> bool:
+        """Return whether the delete may lose against the write. A fault of unknown size counts for ever."""
+        if self.suspected is not None:
+            return self.suspected.rank <= delete.return_rank
+        return bool(explain_reordering(self.wrong_clocks, write, delete))
+
+    def describe_use(self, resurrections: Sequence[Contradiction]) -> Caveat:
+        """Return the caveat for these resurrections, which are all covered."""
+        losses = f"{len(resurrections)} {pluralize('delete', len(resurrections))} lost"
+        if self.suspected is not None:
+            return Caveat(f"{losses}, but the fault {format_value(self.suspected.name)} may have changed clocks")
+        used: dict[WrongClock, None] = {}
+        for resurrection in resurrections:
+            write, _, delete = resurrection.others
+            used |= dict.fromkeys(explain_reordering(self.wrong_clocks, write, delete))
+        return Caveat(f"{losses}, which a wrong clock explains", tuple(used))
 
 
 class Replicated(NamedTuple):
@@ -35,7 +77,7 @@ class Replicated(NamedTuple):
     reads: Sequence[Operation]
     final: Sequence[Operation]
     last_series: Sequence[Operation]
-    clock_fault_rank: int
+    excuses: ClockExcuses
 
     def find_dissent(
         self, observe: Callable[[Operation], Hashable], indeterminate: Collection[Hashable]
@@ -61,14 +103,16 @@ class Replicated(NamedTuple):
         """Return the write, the read and the delete which show that a value must be gone, or nothing.
 
         A delete wins under every rule for conflicts only if its process has seen the only write. If the last writer
-        wins, even that takes correct clocks. A clock fault may leave timestamps in the future, so it counts for ever.
+        wins, even that takes correct clocks.
         """
         if len(writes) != 1:
             return ()
         write = writes[0]
         for delete in deletes:
-            if write.return_rank > delete.call_rank or delete.return_rank >= self.clock_fault_rank:
-                continue  # this includes indeterminate operations, which never return
+            if write.return_rank > delete.call_rank or not delete.returned:
+                continue  # this includes an indeterminate write, which never returns
+            if self.excuses.cover(write, delete):
+                continue
             for read in self.reads:
                 is_between = write.call_rank < read.return_rank < delete.call_rank
                 if read.process == delete.process and is_between and has_value(read):
@@ -86,7 +130,8 @@ def check_final_reads(
     marked = sum(op.recorded_as == FINAL_READ for op in history)
     requires_marks = isinstance(model, EventualModel) and model.requires_marks
     checked = 0
-    clock_fault_rank = next((fault.rank for fault in history.faults if _may_change_clocks(fault.name)), NEVER)
+    excuses = ClockExcuses.from_faults(history.faults)
+    excused: list[Contradiction] = []
     # A process that crashed never came to its final read.
     crashed = {process for process, op in {op.process: op for op in history}.items() if op.status == "info"}
     for part in history.by_key():
@@ -106,10 +151,11 @@ def check_final_reads(
             continue
         checked += len(final)
         last_series = _select_last_series(history, final, late, crashed)
-        subject = Replicated(history, model, updates, reads, final, last_series, clock_fault_rank)
+        subject = Replicated(history, model, updates, reads, final, last_series, excuses)
         contradictions = find_contradictions(subject)
         contradiction = next(contradictions, None)
         if contradiction is None:
+            excused += _list_excused(subject, find_contradictions)
             continue
         read = contradiction.blocked
         # Unless every process ends with a read, a process may just have stopped before the replicas converged.
@@ -124,12 +170,19 @@ def check_final_reads(
         verb, pronoun = ("was", "it") if skipped == 1 else ("were", "they")
         cause = f"{pronoun} failed, timed out or began before the last update"
         yield Caveat(f"{skipped} of {marked} marked final reads {verb} not checked, since {cause}")
-    if any(is_delete(op) and op.status == "ok" and op.return_rank > clock_fault_rank for op in history):
-        yield Caveat("deletes after a clock fault did not have to win")
+    if excused:
+        yield excuses.describe_use(excused)
 
 
-def _may_change_clocks(fault: str) -> bool:
-    return any(word in fault for word in _CLOCK_WORDS)
+def _list_excused(
+    subject: Replicated, find_contradictions: Callable[[Replicated], Iterator[Contradiction]]
+) -> list[Contradiction]:
+    """Return a resurrection for each delete by which a valid key would be invalid if all clocks had been right."""
+    if not subject.excuses.exist or not any(map(is_delete, subject.updates)):
+        return []
+    contradictions = find_contradictions(subject._replace(excuses=ClockExcuses()))
+    by_delete = {each.others[-1].call_rank: each for each in contradictions if each.anomaly in _RESURRECTIONS}
+    return list(by_delete.values())
 
 
 def is_delete(op: Operation) -> bool:
@@ -141,7 +194,8 @@ def _select_last_series(
     history: History, final: Sequence[Operation], attempts: Sequence[Operation], crashed: Collection[object]
 ) -> list[Operation]:
     """Return those of the `final` reads that belong to the last series. `attempts` includes unsuccessful reads."""
-    fault_count = bisect_left(history.faults, final[0].call_rank, key=attrgetter("rank"))
-    last_fault = history.faults[fault_count - 1].rank if fault_count else -1
+    faults = history.faults.events
+    fault_count = bisect_left(faults, final[0].call_rank, key=attrgetter("rank"))
+    last_fault = faults[fault_count - 1].rank if fault_count else -1
     last_attempts = {op.process: op for op in attempts if op.process not in crashed}
     return [read for read in final if read.call_rank > last_fault and last_attempts.get(read.process) is read]

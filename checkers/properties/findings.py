@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.history import History, Key, Operation
+from splitbrain.checkers.history.clocks import WrongClock
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.anomaly_names import AnomalyName
@@ -29,9 +30,13 @@ class Undecided(NamedTuple):
 
 
 class Caveat(NamedTuple):
-    """A `clause` that a valid verdict must include, because it limits what was checked."""
+    """A `clause` that a valid verdict must include, because it limits what was checked.
+
+    `excuses` are the entries of the run's ledger without which there would have been a violation.
+    """
 
     clause: str
+    excuses: Sequence[WrongClock] = ()
 
 
 Finding = Contradiction | Undecided

@@ -16,7 +16,7 @@ from splitbrain.harness.cluster.ledger import RUN_ENDS, Excuse, use_excuse
 
 def apply_doubts(checks: Mapping[str, Check], excuses: Sequence[Excuse]) -> dict[str, Check]:
     """Return the checks, of which those in doubt are unknown. A failed one keeps its counterexample."""
-    doubts = [excuse for excuse in excuses if excuse.until == RUN_ENDS]
+    doubts = [excuse for excuse in excuses if excuse.until == RUN_ENDS and not excuse.is_certain]
     return {name: _apply(name, check, doubts) for name, check in checks.items()}
 
 

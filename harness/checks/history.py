@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.anomalies.signature import legacy_rule
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.history import NEMESIS, Event, History
+from splitbrain.checkers.history.history import attach_wrong_clocks
 from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
 from splitbrain.checkers.linearizability.results import drop_partial_key_count, format_invalid_reason
 from splitbrain.checkers.models import ModelError
@@ -25,6 +26,7 @@ from splitbrain.harness.checks.outcome import (
     crashed_check,
     failed_check,
 )
+from splitbrain.harness.cluster.ledger import HISTORY_CHECK, Excuse, list_wrong_clocks, use_wrong_clocks
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Identity, plain_words, without_details
 from splitbrain.harness.safety.escape import short
@@ -40,22 +42,36 @@ class _SearchContext(NamedTuple):
     fault_times: Sequence[int]
 
 
+def build_history(events: Sequence[Event], excuses: Sequence[Excuse] | None) -> History:
+    """Return the history of a run, with what the checkers need of the `excuses` in its ledger, if these are known."""
+    clocks = None if excuses is None else list_wrong_clocks(excuses)
+    return attach_wrong_clocks(History.of_events(events, HISTORY), clocks)
+
+
+def copy_for_early_check(test: Test, excuses: Sequence[Excuse]) -> list[Excuse] | None:
+    """Return the excuses for a check that only steers the run. They are copies, so its use of them is not recorded."""
+    return [replace(excuse) for excuse in excuses] if test.behaviour.steers_by_wrong_clocks else None
+
+
 def check_history(
     test: Test,
     events: Sequence[Event],
     ends_ns: Sequence[int],
     on_violation: Callable[[], None],
     is_cut_short: bool = False,
+    excuses: Sequence[Excuse] | None = None,
 ) -> Check:
     """Run the check named `linearizable`. Calls `on_violation` as soon as the history is known to be invalid.
 
     The search for further kinds of violation then gets its own time limit. The verdict is unknown if the checker
     crashes, or if replies do not fit the model. `ends_ns` has the end of each main phase. If the history was
-    cut short, a violation counts only if no further operations could have explained it.
+    cut short, a violation counts only if no further operations could have explained it. Any use of the ledger's
+    `excuses` is noted in them.
     """
     try:
-        history = History.of_events(events, HISTORY)
+        history = build_history(events, excuses)
         result = _run_workload_check(test, history, test.check_limit_s)
+        use_wrong_clocks(excuses or (), result._excuses, HISTORY_CHECK)
         if is_cut_short and result.verdict is Verdict.INVALID and may_still_become_valid(test, history):
             return Check(Verdict.UNKNOWN, "the final operations did not take place on a healed cluster", result.reason)
     except ModelError as error:  # replies that do not fit the model

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from splitbrain.checkers.history.clocks import WrongClock
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessCounts
 from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.environments.base import Machines, Node
@@ -23,6 +24,9 @@ EXITS: Final = "exits"
 LOGS: Final = "log-patterns"
 RECOVERY: Final = "recovery"
 """The checks from which a fault can excuse a node. Nothing excuses a wrong answer."""
+
+HISTORY_CHECK: Final = "linearizable"
+"""The check of the answers. It does not excuse a wrong answer either, but wrong clocks can make more answers right."""
 
 NEMESIS_CHECK: Final = "nemesis"
 
@@ -37,6 +41,8 @@ EXITED: Final = "exited"
 
 DATA_REPLACED: Final = "its data is replaced"
 RUN_ENDS: Final = "the run ends"
+CLOCK_CORRECTED: Final = "its clock is corrected"
+NEXT_START: Final = "it is started again"
 
 DELIBERATE_SIGNALS: Final = ("SIGABRT",)
 """The crash signals with which a correct program may give up."""
@@ -48,6 +54,8 @@ _MIN_CATCH_UP_S = 0.5
 """How long a node that is back counts as catching up, even if its clients succeed: another node may answer them."""
 _MAX_UNSETTLED_S = 5.0
 """How long a catch-up or an excuse counts as unsettling. Some never end, and clients must also compete for keys."""
+_MAX_BOOT_S = 5.0
+"""How long after its start a program may read the wall clock for the first time."""
 
 
 class Downtime(msgspec.Struct):
@@ -65,6 +73,13 @@ class Downtime(msgspec.Struct):
         return self.cause != PAUSED and self.end < math.inf
 
 
+class ClockError(msgspec.Struct, frozen=True):
+    """How wrong a clock is: by how many seconds it is ahead at first, and how fast it runs. None is any offset."""
+
+    offset: float | None
+    rate: float = 1.0
+
+
 class Excuse(msgspec.Struct, kw_only=True):
     """A period in which a failure of the `checks` is not held against the node or, without one, against the cluster.
 
@@ -74,6 +89,7 @@ class Excuse(msgspec.Struct, kw_only=True):
     - `used_by`: the checks that would have failed without the excuse.
     - `signals`: if given, the only crash signals that it covers.
     - `untested`: if the doubt comes from a gap, the check that this gap makes unknown.
+    - `clock`: the error of the node's clock, if that is the reason. Only what such an error explains is excused.
     """
 
     node: Node | None
@@ -87,9 +103,29 @@ class Excuse(msgspec.Struct, kw_only=True):
     used_by: tuple[str, ...] = ()
     signals: tuple[str, ...] | UnsetType = UNSET
     untested: tuple[str, ...] | UnsetType = UNSET
+    clock: ClockError | UnsetType = UNSET
 
     def overlaps(self, earliest_ns: int, latest_ns: int) -> bool:
         return self.begin <= latest_ns / 1e9 and earliest_ns / 1e9 <= self.end
+
+    @property
+    def wrong_clock(self) -> WrongClock | None:
+        """The excuse as the checkers take it; None if it is not about a clock."""
+        if self.clock is UNSET:
+            return None
+        offset_ns = None if self.clock.offset is None else self.clock.offset * 1e9
+        return WrongClock(str(self.node), self.begin * 1e9, self.end * 1e9, offset_ns, self.clock.rate)
+
+
+def list_wrong_clocks(excuses: Iterable[Excuse]) -> list[WrongClock]:
+    return [clock for excuse in excuses if (clock := excuse.wrong_clock) is not None]
+
+
+def use_wrong_clocks(excuses: Iterable[Excuse], used: Collection[WrongClock], check: str) -> None:
+    """Note that the check has used the excuses from which these clocks came."""
+    for excuse in excuses:
+        if excuse.wrong_clock in used and check not in excuse.used_by:
+            excuse.used_by += (check,)
 
 
 def build_doubt(reason: str, checks: Iterable[str] = ()) -> Excuse:
@@ -122,6 +158,8 @@ class DisruptionLedger:
         self._open: list[Excuse] = []
         self._unsettling: list[Excuse] = []
         """The open excuses whose reason may harm the latest updates."""
+        self._wrong_clocks: list[Excuse] = []
+        """The excuses about clocks that have not ended."""
         self._behind: set[Node] = set()
         """The nodes that count as catching up once they are back."""
         self._served_ns = served_ns
@@ -172,6 +210,8 @@ class DisruptionLedger:
             if cause in (None, downtime.cause):
                 downtime.end = self._now_s
                 del self._down[node][role]
+                if role == NO_ROLE and downtime.has_restart:
+                    self._end_wrong_clocks(node, NEXT_START)
         if node in self._behind and not self.is_down(node):
             self._behind.remove(node)
             self._returned_s[node] = self._now_s
@@ -281,6 +321,38 @@ class DisruptionLedger:
 
     def _has_excuse(self, reason: str) -> bool:
         return any(excuse.reason == reason for excuse in self.excuses)
+
+    # -- clocks
+
+    def note_wrong_clock(self, node: Node, error: ClockError, reason: str, until: str = CLOCK_CORRECTED) -> None:
+        """Note that the node's clock may have this error from now on."""
+        excuse = Excuse(node=node, checks=(HISTORY_CHECK,), reason=reason, until=until, begin=self._now_s, clock=error)
+        self.excuses.append(excuse)
+        self._wrong_clocks.append(excuse)
+
+    def note_right_clock(self, node: Node) -> None:
+        """Note that the node's clock has been corrected.
+
+        Some programs, such as those in Erlang, read the wall clock when they start, and then count on with the
+        monotonic clock. They keep an error with which they have started, and any error that came from a wrong rate.
+        """
+        for excuse in self._end_wrong_clocks(node, CLOCK_CORRECTED):
+            assert excuse.clock is not UNSET
+            offset, rate = excuse.clock.offset, excuse.clock.rate
+            starts = (down.end for down in self.downtime if down.node == node and down.has_restart)
+            has_started = any(start + _MAX_BOOT_S >= excuse.begin for start in starts)
+            if offset is not None and (has_started or rate != 1):
+                offset += (rate - 1) * (excuse.end - excuse.begin)
+                reason = f"it may have kept the error of its clock ({offset:+.3f} s)"
+                self.note_wrong_clock(node, ClockError(offset), reason, NEXT_START)
+
+    def _end_wrong_clocks(self, node: Node, until: str) -> list[Excuse]:
+        """End the node's excuses about its clock that last until this, and return them."""
+        ending = [excuse for excuse in self._wrong_clocks if (excuse.node, excuse.until) == (node, until)]
+        self._wrong_clocks = [excuse for excuse in self._wrong_clocks if excuse not in ending]
+        for excuse in ending:
+            excuse.end = self._now_s
+        return ending
 
     # -- gaps
 

@@ -8,6 +8,7 @@ from random import Random
 
 from splitbrain.harness.agent.measurements import ClockShift
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
+from splitbrain.harness.cluster.ledger import ClockError
 from splitbrain.harness.environments.base import Capability, ClockSetting, Node
 from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
@@ -37,10 +38,15 @@ class ClockSkew(Injection, frozen=True):
         return "; ".join(f"{node} {_describe(setting)}" for node, setting in self.clocks.items())
 
     async def apply(self, cluster: Cluster) -> None:
+        for node, setting in self.clocks.items():
+            error = ClockError(setting.offset_ms / 1000, setting.rate)
+            cluster.ledger.note_wrong_clock(node, error, f"its clock was wrong ({_describe(setting)})")
         await cluster.on_all(self.nodes, lambda node: cluster.environment.set_clock(node, self.clocks[node]))
 
     async def undo(self, cluster: Cluster) -> None:
         await cluster.on_all(self.nodes, lambda node: cluster.environment.set_clock(node, ClockSetting()))
+        for node in self.nodes:
+            cluster.ledger.note_right_clock(node)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """Return the offsets that clearly exceed the measurement error, and the rates. Ignores unreadable clocks."""

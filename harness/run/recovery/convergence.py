@@ -11,10 +11,11 @@ from collections.abc import Sequence, Set
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import NEMESIS, Event, History, Key
+from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.findings import Findings, report_suspicious
+from splitbrain.harness.checks.history import build_history, copy_for_early_check
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
 from splitbrain.harness.run.recovery.attempts import Attempt
@@ -144,8 +145,9 @@ def predict_verdict(subject: Subject, keys: Set[Key], answers: Sequence[tuple[Ke
         events += [invocation, replace(invocation, index=index + 1, type="ok", value=value)]
         index += 2
     budget = subject.cluster.environment.policy.prefix_budget
+    excuses = copy_for_early_check(subject.test, subject.cluster.ledger.excuses)
     try:
-        result = subject.workload.check(History.of_events(events), budget)
+        result = subject.workload.check(build_history(events, excuses), budget)
     except Exception:  # noqa: BLE001 - the final check meets the same error, and reports it
         return None
     return result.verdict
