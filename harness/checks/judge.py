@@ -45,7 +45,7 @@ from splitbrain.harness.checks.requests import Requests
 from splitbrain.harness.checks.wanted import is_wanted_exit, put_wanted_first
 from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
+from splitbrain.harness.cluster.ledger import EXITS, HISTORY_CHECK, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Gap
 from splitbrain.harness.nemesis.history import INTERRUPTED, recorded_faults
@@ -102,7 +102,7 @@ def judge(
     Calls `on_violation`, possibly several times, once the run is known to be invalid, before any further check that may
     take long.
     """
-    is_history_in_doubt = any("linearizable" in excuse.checks for excuse in observations.excuses)
+    is_history_in_doubt = any(HISTORY_CHECK in each.checks and not each.is_certain for each in observations.excuses)
     if observations.layer_failure is not None or is_history_in_doubt:  # a violation would be withdrawn
         on_violation = _do_nothing
     faults = [_review_interruption(row, observations.excuses) for row in _list_faults(events, observations)]
@@ -158,7 +158,7 @@ def _run_checks(
     phase_ends_ns = _list_phase_ends(test, observations)
     counted = _select_for_stats(events, observations)
     return {
-        "linearizable": check_history(test, events, phase_ends_ns, on_violation, is_cut_short),
+        "linearizable": check_history(test, events, phase_ends_ns, on_violation, is_cut_short, observations.excuses),
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": requests.check,

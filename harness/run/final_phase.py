@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.checks.findings import Findings, Recovery, add_findings
-from splitbrain.harness.checks.history import check_history
+from splitbrain.harness.checks.history import check_history, copy_for_early_check
 from splitbrain.harness.checks.outcome import combine_rounds
 from splitbrain.harness.checks.recovery import describe_failure
 from splitbrain.harness.checks.wanted import has_wanted
@@ -322,7 +322,9 @@ class FinalPhase:
             return False
         limit_s = session.policy.prefix_budget.seconds or self._test.check_limit_s
         hasty = replace(self._test, check_limit_s=limit_s)
-        check = check_history(hasty, session.recorder.events(), self._observations.main_phase_ends_ns, lambda: None)
+        ends_ns = self._observations.main_phase_ends_ns
+        excuses = copy_for_early_check(self._test, self._observations.excuses)
+        check = check_history(hasty, session.recorder.events(), ends_ns, lambda: None, excuses=excuses)
         if self._test.look_for:
             return has_wanted(self._test.look_for, {"linearizable": check})
         return check.verdict is Verdict.INVALID

@@ -10,10 +10,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import NEMESIS, Event, History, Key
+from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exit_policy import ExitPolicy, excuse_exit, find_unexplained_exits
-from splitbrain.harness.checks.history import check_history
+from splitbrain.harness.checks.history import build_history, check_history, copy_for_early_check
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.wanted import has_wanted, is_wanted_exit
 from splitbrain.harness.cluster.base import Cluster
@@ -120,13 +120,16 @@ class ViolationWatch:
         if not self._wanted:
             return True
         limit_s = self._environment.policy.prefix_budget.seconds or self._test.check_limit_s
-        check = check_history(replace(self._test, check_limit_s=limit_s), events, self._fault_times, lambda: None)
+        hasty = replace(self._test, check_limit_s=limit_s)
+        excuses = copy_for_early_check(self._test, self._cluster.ledger.excuses)
+        check = check_history(hasty, events, self._fault_times, lambda: None, excuses=excuses)
         return has_wanted(self._wanted, {"linearizable": check})
 
     def _is_invalid(self, events: Sequence[Event]) -> bool:
         """Check the events of one key. Operations that are still pending count as indeterminate."""
         budget = self._environment.policy.prefix_budget
+        excuses = copy_for_early_check(self._test, self._cluster.ledger.excuses)
         try:
-            return self._workload.check_prefix(History.of_events(events), budget).verdict is Verdict.INVALID
+            return self._workload.check_prefix(build_history(events, excuses), budget).verdict is Verdict.INVALID
         except Exception:  # noqa: BLE001 - the final check meets the same error, and reports it
             return False
