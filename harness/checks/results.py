@@ -54,6 +54,7 @@ class Results(msgspec.Struct, frozen=True):
 
     - `deciding_check` names the check that gave the `reason` and `is_out_of_memory`.
     - `names_dirty_reads` is false in the results of earlier releases, which gave these the signature of a loss.
+    - `lists_wrong_clocks` is false in the results of earlier releases, whose `excuses` lack the clock faults.
     - `digest` is equal for two simulated runs that behaved identically, and None on real nodes.
     - `lines` has the line count of each checked file, so that a truncated copy is detected.
     - `began_ns` is the time in the history to which scheduled faults and operations are relative.
@@ -125,6 +126,7 @@ class Results(msgspec.Struct, frozen=True):
     names_dirty_reads: bool = False
     untried: Sequence[str] | UnsetType = UNSET
     warning_details: Sequence[WarningRow] = ()
+    lists_wrong_clocks: bool = False
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -163,6 +165,7 @@ def build_results(test: Test, clusters: Sequence[Judgement], coverage: Coverage,
         deciding_check=last.deciding_check,
         is_out_of_memory=last.checks[last.deciding_check].is_out_of_memory,
         names_dirty_reads=True,
+        lists_wrong_clocks=True,
         last_point=last.last_point or UNSET,
         # What has happened.
         operations=last.operations,

@@ -46,7 +46,7 @@ from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
-from splitbrain.harness.stored_runs.run import load_results, read_events, read_isolation_level
+from splitbrain.harness.stored_runs.run import attach_ledger, load_results, read_events, read_isolation_level
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload
@@ -309,7 +309,7 @@ def _render_history_test(artefact: Artefact, run: Path, is_trusted: bool) -> str
             f"{run}: no {HISTORY}, and a run on {test.environment} nodes cannot be checked without it; {_LIVE_HINT}"
         )
     require_file(history)
-    recorded_history = jsonl.read(history, truncated_tail="drop")
+    recorded_history = attach_ledger(jsonl.read(history, truncated_tail="drop"), run)
     budget = Budget(seconds=test.check_limit_s)
     result = _create_workload(test, run, is_trusted).check(recorded_history, budget)
     if test.look_for and artefact.failure:  # the failure of the run need not be the first in its history

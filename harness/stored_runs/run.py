@@ -15,13 +15,14 @@ import msgspec
 
 from splitbrain.checkers import formats
 from splitbrain.checkers.formats.files import open_binary
-from splitbrain.checkers.history import Event
+from splitbrain.checkers.history import Event, History
+from splitbrain.checkers.history.history import attach_wrong_clocks
 from splitbrain.checkers.models import TRANSACTION_MODELS
 from splitbrain.checkers.models.properties import WeakConsistency
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.checks.outcome import LogPosition
-from splitbrain.harness.cluster.ledger import LOGS, Excuse
+from splitbrain.harness.cluster.ledger import LOGS, Excuse, list_wrong_clocks
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
 from splitbrain.harness.definition.options import RANDOM_TUNING, Options, declare
 from splitbrain.harness.definition.revisions import FIRST, LATEST
@@ -137,6 +138,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     variables: Sequence[Occurrence] = ()
     deciding_check: str | None = None
     names_dirty_reads: bool = False
+    lists_wrong_clocks: bool = False
     last_point: str | None = None
     untried: Sequence[str] = ()
     warning_details: tuple[WarningRow, ...] = ()
@@ -389,6 +391,14 @@ def _check_count(path: Path, name: str, count: int, unit: str, marker: bytes) ->
         return f"{name}: {error.reason}"
     actual = count_occurrences(path, marker)
     return None if actual == count else f"{name} has {actual} of {count} {unit}"
+
+
+def attach_ledger(history: History, directory: Path) -> History:
+    """Return the history of a run with the wrong clocks in its results, as the run's own check had it."""
+    results = read_results(directory)
+    if results is None or not results.lists_wrong_clocks:
+        return history
+    return attach_wrong_clocks(history, list_wrong_clocks(results.excuses))
 
 
 def read_isolation_level(directory: Path) -> str | None:

@@ -63,6 +63,10 @@ def choose_conventions(path: Path, options: CheckOptions) -> formats.Conventions
 
 def check_as_requested(path: Path, loaded: formats.LoadedHistory, options: CheckOptions, meter: Meter) -> ModelResult:
     """Check a history with `--workload`. Without that option, say so if a guessed model replaces a custom check."""
+    if path.is_dir():
+        from splitbrain.harness.stored_runs.run import attach_ledger
+
+        loaded = replace(loaded, history=attach_ledger(loaded.history, path))
     if options.workload is not None:
         from splitbrain.harness.commands.check.workload import check_with_workload  # it imports most of the harness
 
