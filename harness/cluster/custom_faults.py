@@ -8,11 +8,11 @@ from typing import Any, Protocol
 
 import msgspec
 
-from splitbrain.harness.cluster.ledger import EXITS, LOGS
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, RUN_ENDS, ClockError
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.systems.faults import SkipFault, list_custom_faults
+from splitbrain.harness.systems.faults import SkipFault, list_custom_faults, may_skew_clocks
 
 _RETRY_S = 0.5
 _POLL_S = 0.02
@@ -54,6 +54,7 @@ class CustomFaults:
         self._cluster = cluster
         self._environment = cluster.environment
         self._crashing = {name for name, fault in list_custom_faults(cluster.system).items() if fault.may_crash is True}
+        self._skewing = {name for name, fault in list_custom_faults(cluster.system).items() if may_skew_clocks(fault)}
         self._holds: dict[Node, _Hold] = {}
         self._pending: dict[tuple[str, Node], _Pending] = {}
         self._failed_calls: set[tuple[str, Node]] = set()
@@ -68,6 +69,9 @@ class CustomFaults:
         if self._deadline_ns is not None:
             raise EnvironmentFailure("the run is over")
         self._pending[name, node] = _Pending()
+        if name in self._skewing:
+            self._skewing.remove(name)  # an error of unknown size never ends, so one entry is enough
+            self._cluster.ledger.note_wrong_clock(node, ClockError(None), f"{name} may skew clocks", RUN_ENDS)
         if name in self._crashing:
             await self._hold(name, node)
         try:

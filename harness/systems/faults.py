@@ -13,6 +13,7 @@ from random import Random
 from types import UnionType
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
+from splitbrain.checkers.history.clocks import is_named_like_clock_fault
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.checks import Check, accepts_arguments, format_default_name, validate_stress_settings
@@ -45,6 +46,10 @@ class Fault:
     """How long one call of `start` or `stop` may take."""
     may_crash: bool = False
     """Whether a target node may crash, or refuse to start, while the fault is active. It is started afterwards."""
+    may_skew_clocks: bool | None = None
+    """Whether the fault may make clocks wrong. Under eventual consistency, any delete may lose from then on. By
+    default, this is true if the name contains `clock`, `skew`, `bump` or `strobe`.
+    """
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {}
     """Like the adapter's, but only for the profile `points-actions`: settings that divide the work into many steps."""
     system: System
@@ -85,6 +90,11 @@ def has_stop(fault: type[Fault] | Fault) -> bool:
     """Return whether the fault has anything to undo."""
     cls = fault if isinstance(fault, type) else type(fault)
     return cls.stop is not Fault.stop
+
+
+def may_skew_clocks(fault: type[Fault] | Fault) -> bool:
+    """Return what the fault declares. Adapters that are older than the declaration rely on the fault's name."""
+    return is_named_like_clock_fault(fault.name) if fault.may_skew_clocks is None else bool(fault.may_skew_clocks)
 
 
 def is_added_action(entry: object) -> bool:
