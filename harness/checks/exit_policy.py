@@ -8,7 +8,7 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.cluster.ledger import EXITS, Excuse, use_excuse
+from splitbrain.harness.cluster.ledger import EXITS, RECOVERY, Excuse, use_excuse
 from splitbrain.harness.systems.base import System
 
 
@@ -61,9 +61,22 @@ def find_unexplained_exits(exits: Sequence[Exit], excuses: Sequence[Excuse]) -> 
     return sorted(remaining, key=lambda node_exit: node_exit.latest_ns)
 
 
+def doubt_exit(node_exit: Exit, policy: ExitPolicy, excuses: Sequence[Excuse]) -> Excuse | None:
+    """Return a doubt that keeps the run from judging the exit, if there is one.
+
+    An exit that is no failure matters only if the cluster does not recover. But under a doubt that does not extend to
+    recovery, the harness starts the node again, so the cluster recovers whether or not the node had a reason to exit.
+    """
+    if policy.is_failure(node_exit):
+        return excuse_exit(node_exit, excuses, is_certain=False)
+    if policy.is_expected(node_exit) or node_exit.ending.is_foreign:
+        return None
+    return excuse_exit(node_exit, [excuse for excuse in excuses if RECOVERY not in excuse.checks], is_certain=False)
+
+
 def excuse_exit(node_exit: Exit, excuses: Sequence[Excuse], is_certain: bool) -> Excuse | None:
     """Return an excuse of that certainty for the exit, if there is one."""
-    signal = node_exit.crash_signal
+    signal = node_exit.equivalent_signal
 
     def applies(excuse: Excuse) -> bool:
         if excuse.node != node_exit.node or excuse.is_certain != is_certain:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.exit_policy import ExitPolicy, excuse_exit
+from splitbrain.harness.checks.exit_policy import ExitPolicy, doubt_exit
 from splitbrain.harness.checks.liveness import crash_violation, format_exception_suffix
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
 from splitbrain.harness.cluster.exits import Exit
@@ -65,20 +65,20 @@ def check_exits(
 ) -> Check:
     """Check that no node crashed, given the exits that no fault explains. The detail quotes their logs.
 
-    The verdict is unknown if a crash has an uncertain excuse, or if an exit must have an outside cause.
+    The verdict is unknown if an exit has an uncertain excuse, or if an exit must have an outside cause.
     """
     failures_first = sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit))
     detail = _quote_logs(failures_first, fatal_patterns)
 
     failures = []
     doubts = []
-    for crash in filter(policy.is_failure, exits):
-        if excuse := excuse_exit(crash, excuses, is_certain=False):
-            doubts.append(f"{_describe_exit(crash)}, but {excuse.reason}")
-        elif policy.is_fatal(crash):
-            failures.append(_build_crash_failure(crash, fatal_patterns))
-        else:
-            failures.append(CheckFailure(str(crash), "", crash_violation(crash)))
+    for node_exit in failures_first:
+        if doubt := doubt_exit(node_exit, policy, excuses):
+            doubts.append(f"{_describe_exit(node_exit)}, but {doubt.reason}")
+        elif policy.is_fatal(node_exit):
+            failures.append(_build_crash_failure(node_exit, fatal_patterns))
+        elif policy.is_failure(node_exit):
+            failures.append(CheckFailure(str(node_exit), "", crash_violation(node_exit)))
 
     if failures:
         return msgspec.structs.replace(failed_check(failures), detail=detail)

@@ -42,6 +42,11 @@ class Exit(msgspec.Struct, frozen=True):
         return None if self.ending.is_out_of_memory else CRASH_SIGNALS.get(self.ending.code)
 
     @property
+    def equivalent_signal(self) -> str | None:
+        """The crash signal, if there was one. A panic or an uncaught exception counts as an abort."""
+        return self.crash_signal or (None if self.ending.panic is None else "SIGABRT")
+
+    @property
     def last_lines(self) -> Sequence[str]:
         """The last lines that the node had printed, as far as they are known."""
         return self.ending.last_lines or ((self.ending.words,) if self.ending.words else ())

@@ -1,6 +1,8 @@
 """Cut nodes off from the helper services of a deployment, and let them exit for that reason.
 
-Many programs exit by design when they lose their coordination service, and rely on being started again.
+Many programs exit by design when they lose their coordination service, and rely on being started again. But a node
+may also connect to a helper just to push metrics. So only a declared dependency excuses an exit, or even an abort or a
+panic. Any other connection is a reason for doubt, and explains no crash.
 """
 
 from __future__ import annotations
@@ -13,7 +15,6 @@ from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Deployment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 
-_REASON = "it was cut off from a helper"
 _HEALED = "the partition is healed"
 _AFTERMATH_S = 2.0
 """How long after the heal a node may still exit, because a request times out or it learns of its expired session."""
@@ -29,6 +30,8 @@ class HelperLinks:
         self._deployment = nodes.environment if isinstance(nodes.environment, Deployment) else None
         self._exit_counts: dict[Node, int] = {}
         """How often each node that is cut off had exited before."""
+        self._reasons: dict[Node, dict[str, str]] = {}
+        """For each node that is cut off, the reason of its excuse or doubt about each helper."""
         self._revivals = 0
 
     @property
@@ -37,18 +40,31 @@ class HelperLinks:
 
     async def cut(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
         """See `Deployment.cut_helpers`."""
-        if self._deployment is None:
+        deployment = self._deployment
+        if deployment is None:
             raise EnvironmentFailure(f"the nodes of {self._nodes.environment.name} have no helpers")
 
         async def excuse(node: Node) -> None:
-            await self._nodes.ledger.excuse(node, (EXITS,), _REASON, _HEALED, signals=DELIBERATE_SIGNALS)
+            declared = {each.helper for each in await deployment.list_dependencies(node) if each.is_declared}
+            self._reasons[node] = {name: await self._excuse(node, name, name in declared) for name in helpers}
             self._exit_counts[node] = self._count_exits(node)
 
         await self._nodes.on_all(sorted({*deaf, *mute}), excuse)
-        await self._deployment.cut_helpers(helpers, deaf, mute)
+        await deployment.cut_helpers(helpers, deaf, mute)
+
+    async def _excuse(self, node: Node, helper: str, is_declared: bool) -> str:
+        """Begin the node's excuse, or its doubt, for being cut off from the helper. Return the reason."""
+        ledger = self._nodes.ledger
+        reason = f"it was cut off from the helper {helper}"
+        if is_declared:
+            await ledger.excuse(node, (EXITS,), reason, _HEALED, signals=DELIBERATE_SIGNALS)
+        else:
+            reason += f"; if it needs {helper}, list that in its `depends_on`, and otherwise in `reachable`"
+            await ledger.excuse(node, (EXITS,), reason, _HEALED, is_certain=False, signals=())
+        return reason
 
     async def heal(self) -> None:
-        """Restore the links. A node keeps its excuse only if it has lost packets of a helper on which it depends."""
+        """Restore the links. A node keeps an excuse or a doubt only if it has lost packets of that helper."""
         if self._deployment is None:
             return
         environment = self._nodes.environment
@@ -57,12 +73,12 @@ class HelperLinks:
         await self._deployment.cut_helpers((), (), ())
         for node in dependencies:
             exit_count = self._exit_counts.pop(node)
-            missed = [dependency for dependency in dependencies[node] if dependency.dropped]
+            reasons = self._reasons.pop(node)
+            missed = reasons.keys() & {dependency.helper for dependency in dependencies[node] if dependency.dropped}
+            for helper in reasons.keys() - missed:
+                ledger.retract(node, reasons[helper])
             if not missed:
-                ledger.retract(node, _HEALED)
                 continue
-            if not any(dependency.is_declared for dependency in missed):
-                ledger.retract_signals(node, _HEALED)  # it may merely push metrics
             await ledger.withdraw(node, _HEALED, _AFTERMATH_S)
             self._revivals += 1
             environment.spawn(self._revive(node, exit_count))

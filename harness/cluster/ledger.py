@@ -87,7 +87,7 @@ class Excuse(msgspec.Struct, kw_only=True):
     - `is_certain`: whether a correct system may fail so. Otherwise this is a *doubt*, and the failure is unknown.
     - `output`: the range of bytes that the node printed meanwhile, without an end if that is the end of the log.
     - `used_by`: the checks that would have failed without the excuse.
-    - `signals`: if given, the only crash signals that it covers.
+    - `signals`: if given, the only crash signals that it covers. A panic counts as SIGABRT.
     - `untested`: if the doubt comes from a gap, the check that this gap makes unknown.
     - `clock`: the error of the node's clock, if that is the reason. Only what such an error explains is excused.
     """
@@ -282,17 +282,12 @@ class DisruptionLedger:
             excuse.output = (excuse.output[0], printed)
         return any(seen.node == node and seen.latest_ns / 1e9 >= ending[0].begin for seen in self._exits.seen)
 
-    def retract(self, node: Node, until: str) -> None:
-        """Delete the node's excuses that last until this, because their reason has turned out not to apply."""
-        retracted = self._list_open(node, until)
+    def retract(self, node: Node, reason: str) -> None:
+        """Delete the node's open excuse with this reason, because that has turned out not to apply."""
+        retracted = [excuse for excuse in self._open if (excuse.node, excuse.reason) == (node, reason)]
         self._close_excuses(retracted)
         for excuse in retracted:
             self.excuses.remove(excuse)
-
-    def retract_signals(self, node: Node, until: str) -> None:
-        """Let the node's excuses that last until this cover no crash signal."""
-        for excuse in self._list_open(node, until):
-            excuse.signals = ()
 
     def _list_open(self, node: Node, until: str) -> list[Excuse]:
         return [excuse for excuse in self._open if (excuse.node, excuse.until) == (node, until)]

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 from types import TracebackType
 
 from splitbrain.harness.checks.completeness import is_untested
-from splitbrain.harness.checks.exit_policy import find_unexplained_exits
+from splitbrain.harness.checks.exit_policy import doubt_exit, find_unexplained_exits
 from splitbrain.harness.checks.judge import SYSTEM_CHECKS
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, RunEntry
@@ -115,7 +115,9 @@ def _doubt_after_external_exit(session: Session) -> None:
     """If something outside the test has ended a node, the run says nothing about recovery."""
     ledger = session.cluster.ledger
     unexplained = find_unexplained_exits(session.cluster.exits.seen, ledger.excuses)
-    external = session.observations.exit_policy.find_external(unexplained)
+    policy = session.observations.exit_policy
+    external = policy.find_external(unexplained)
+    external = [node_exit for node_exit in external if not doubt_exit(node_exit, policy, ledger.excuses)]
     if external and not is_untested(RECOVERY, ledger.gaps):
         session.record_untested(RECOVERY, str(external[0]), explains=[RECOVERY])
 

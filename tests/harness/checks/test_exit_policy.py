@@ -10,11 +10,11 @@ from splitbrain import Event, System, Verdict
 from splitbrain.harness.agent.measurements import Panic
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope
-from splitbrain.harness.checks.exit_policy import ExitPolicy
+from splitbrain.harness.checks.exit_policy import ExitPolicy, find_unexplained_exits
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
 from splitbrain.harness.checks.node_exits import check_exits
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.cluster.ledger import EXITS, LOGS, Excuse
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, RECOVERY, Excuse
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failures.signature import Signature, all_signatures, is_recovery_failure_of_crash
@@ -92,6 +92,40 @@ def test_a_crash_that_corrupted_data_may_explain_is_unknown_and_hides_no_other()
     assert check_exits([doubtful, other], ADAPTER, excuses=[excuse("n1", is_certain=False)]).reason.startswith(
         "n2 crashed"
     )
+
+
+ENDINGS = {
+    "exit": decode_exit_status(7, 1),
+    "panic": decode_exit_status(7, 2)._replace(panic=Panic("a Go panic", "panic: no leader")),
+    "abort": decode_exit_status(7, -signal.SIGABRT),
+    "segfault": decode_exit_status(7, -signal.SIGSEGV),
+}
+
+
+@pytest.mark.parametrize("policy", [ADAPTER, ExitPolicy(True, True)], ids=["lenient", "strict"])
+@pytest.mark.parametrize(
+    ("is_certain", "signals", "verdicts"),
+    [
+        (True, ("SIGABRT",), ["valid", "valid", "valid", "invalid"]),
+        (True, (), ["valid", "invalid", "invalid", "invalid"]),
+        (False, (), ["unknown", "invalid", "invalid", "invalid"]),
+    ],
+)
+def test_an_excuse_covers_a_panic_only_if_it_covers_an_abort(policy, is_certain, signals, verdicts):
+    entry = Excuse(node="n1", checks=(EXITS,), reason="", until="", begin=0, is_certain=is_certain, signals=signals)
+    exits = [find_unexplained_exits([Exit("n1", ending, 0, 1)], [entry]) for ending in ENDINGS.values()]
+    assert [check_exits(each, policy, excuses=[entry]).verdict for each in exits] == verdicts
+
+
+@pytest.mark.parametrize(
+    ("policy", "checks"),
+    [(ExitPolicy(False, True, [1]), (EXITS,)), (ADAPTER, (EXITS, RECOVERY))],
+    ids=["expected", "recovery"],
+)
+def test_a_doubt_leaves_alone_an_exit_that_is_expected_or_that_recovery_will_judge(policy, checks):
+    doubt = Excuse(node="n1", checks=checks, reason="", until="", begin=0, is_certain=False)
+    assert check_exits([Exit("n1", ENDINGS["exit"], 0, 1)], policy, excuses=[doubt]).verdict is Verdict.VALID
+    assert doubt.used_by == ()
 
 
 def test_a_signal_is_not_blamed_on_the_built_in_raft():

@@ -216,13 +216,20 @@ SCRAPER = job("while sleep 0.2; do timeout 0.3 bash -c ': </dev/tcp/b/7000' || :
 @pytest.mark.rotated
 @pytest.mark.parametrize(
     ("is_declared", "reaction", "verdict"),
-    [(True, "kill -ABRT $$$$", "valid"), (False, "kill -ABRT $$$$", "invalid"), (False, "exit 1", "valid")],
+    [
+        (True, "kill -ABRT $$$$", "valid"),
+        (False, "kill -ABRT $$$$", "invalid"),
+        (False, "exec python3 -c '{}[0]'", "invalid"),
+        (False, "exit 1", "unknown"),
+        (False, "exit 0", "unknown"),
+    ],
 )
-def test_only_a_declared_helper_excuses_an_abort(tmp_path, is_declared, reaction, verdict):
+def test_only_a_declared_helper_excuses_an_exit(tmp_path, is_declared, reaction, verdict):
     write_watchful(tmp_path, "store", reaction, is_declared)
     results = play(tmp_path, "wait 1s", "start partition on b", "wait 2s", "stop partition")
-    assert results["checks"]["exits"]["verdict"] == verdict
-    assert [excuse["used_by"] for excuse in results["excuses"]] == [["exits"] * (verdict == "valid")]
+    assert list_objections(results) == ({} if verdict == "valid" else {"exits": verdict})
+    assert [excuse["used_by"] for excuse in results["excuses"]] == [["exits"] * (verdict != "invalid")]
+    assert ("depends_on" in results["reason"]) == (verdict == "unknown")
 
 
 @pytest.mark.rotated
