@@ -148,7 +148,7 @@ async def check_command(fixture: Fixture) -> str:
     listeners = await _find_listeners(fixture, node)
     last_line = await quote_exit(environment, node)
     output = f"; it last printed: {last_line}" if last_line else ""
-    if code := next((ending.code for ending in await environment.unexpected_exits(node)), 0):
+    if code := next((ending.code for ending in reversed(await environment.unexpected_exits(node))), 0):
         port = find_own_location(environment, node).port
         conflict = f", and port {port} is taken by {_format_listeners(listeners)}; stop that, or set another `port`"
         raise StepFailed(f"the process of {node} exited with code {code}{conflict if listeners else ''}{output}")
