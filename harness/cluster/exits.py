@@ -79,7 +79,8 @@ class ExitMonitor:
         self.seen: list[Exit] = []
         self._machines = machines
         self._seen_counts: Counter[tuple[Node, int, int]] = Counter()
-        self._last_poll_ns: dict[Node, int] = {}
+        self._seen_until_ns: dict[Node, int] = {}
+        """The time before which each node has no further exit."""
 
     async def poll_forever(self) -> None:
         """Poll every second. Real nodes have their own clocks, so an exit is dated by the poll that sees it."""
@@ -103,6 +104,13 @@ class ExitMonitor:
                 ending = ending._replace(words=await machines.last_log_line(node))
             if counts[key] > self._seen_counts[key]:  # another poll may have added it meanwhile
                 self._seen_counts[key] += 1
-                since_ns = self._last_poll_ns.get(node, 0)
-                self.seen.append(Exit(node, ending, ending.time_ns or since_ns, ending.time_ns or machines.now_ns()))
-        self._last_poll_ns[node] = max(began_ns, self._last_poll_ns.get(node, 0))
+                self._append(node, ending)
+        self._seen_until_ns[node] = max(began_ns, self._seen_until_ns.get(node, 0))
+
+    def _append(self, node: Node, ending: ProcessExit) -> None:
+        since_ns = self._seen_until_ns.get(node, 0)
+        if ending.time_ns:
+            self.seen.append(Exit(node, ending, ending.time_ns, ending.time_ns))
+            self._seen_until_ns[node] = max(since_ns, ending.time_ns + 1)  # the node's next exit came later
+        else:
+            self.seen.append(Exit(node, ending, since_ns, self._machines.now_ns()))

@@ -282,6 +282,14 @@ class DisruptionLedger:
             excuse.output = (excuse.output[0], printed)
         return any(seen.node == node and seen.latest_ns / 1e9 >= ending[0].begin for seen in self._exits.seen)
 
+    def excuse_past_exit(self, node: Node, time_ns: int, reason: str, signals: tuple[str, ...]) -> None:
+        """Excuse only the exit of the node that has exactly this time."""
+        time_s = time_ns / 1e9
+        excuse = Excuse(node=node, checks=(EXITS,), reason=reason, until=NEXT_START, begin=time_s, end=time_s)
+        excuse.output = (0, 0)
+        excuse.signals = signals
+        self.excuses.append(excuse)
+
     def retract(self, node: Node, reason: str) -> None:
         """Delete the node's open excuse with this reason, because that has turned out not to apply."""
         retracted = [excuse for excuse in self._open if (excuse.node, excuse.reason) == (node, reason)]

@@ -465,6 +465,13 @@ class Deployment(ABC):
         """Return the helpers on which the node depends. One that only connects to the node is not among them."""
 
     @abstractmethod
+    def take_startup_exits(self) -> Sequence[tuple[Node, ProcessExit]]:
+        """Return the exits before any fault after which a restart policy starts the node again, with their times.
+
+        Each is returned only once. They all remain among the `unexpected_exits`.
+        """
+
+    @abstractmethod
     def abandon_jobs(self) -> bool:
         """Let `continue_startup` no longer wait for helpers that may never finish. Return whether it did for any."""
 

@@ -12,6 +12,7 @@ from splitbrain.harness.checks.judge import SYSTEM_CHECKS
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, RunEntry
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY
+from splitbrain.harness.cluster.startup import excuse_startup_exits
 from splitbrain.harness.environments.base import Deployment, Programs
 from splitbrain.harness.environments.crash_recorder import NO_DATA_WANTED
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure
@@ -33,20 +34,28 @@ async def start_nodes(session: Session) -> None:
     environment = session.environment
     if isinstance(environment, Programs) and (session.test.drop_data or not session.system.keep_data):
         environment.crashes.no_data = NO_DATA_WANTED
+    if isinstance(environment, Deployment):  # its setup waits for each node on which another service depends
+        _share_exits(session)
     await session.cluster.setup()
 
 
 def prepare_forming(session: Session) -> None:
     """Do what needs started nodes, but no cluster. Raises `UsageError` if a fault names a role that the nodes lack."""
-    observations = session.observations
     for spec in session.fault_specs:
         require_known_role(spec.name, spec.given, session.environment.roles())
+    _share_exits(session)
+
+
+def _share_exits(session: Session) -> None:
+    """Let the checks see the exits from now on, so that a crash is reported even if the run is aborted."""
+    observations = session.observations
     if session.policy.watches_exits and observations.exit_policy.fails_on_signals:
-        observations.exits = session.cluster.exits.seen  # so that a crash is reported even if the run is aborted
+        observations.exits = session.cluster.exits.seen
 
 
 async def watch_cluster(session: Session) -> None:
     """Record what a cluster that has formed runs, and begin to monitor its nodes."""
+    await excuse_startup_exits(session.cluster)
     session.observations.leadership = session.cluster.leadership
     await _identify_programs(session)
     _start_monitors(session)
@@ -137,6 +146,7 @@ async def abort_on_failure(session: Session) -> AsyncIterator[None]:
         session.observations.failure = str(failure)
         if session.observations.exits is not None:
             with suppress(EnvironmentFailure):  # a crash may be why the run was aborted
+                await excuse_startup_exits(session.cluster)
                 await session.cluster.exits.poll()
 
 

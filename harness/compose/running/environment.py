@@ -16,7 +16,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from splitbrain.harness.agent.layers import CLOCK, DISK
-from splitbrain.harness.agent.measurements import NO_ROLE, PortUse
+from splitbrain.harness.agent.measurements import NO_ROLE, PortUse, ProcessExit
 from splitbrain.harness.compose.model import network, program
 from splitbrain.harness.compose.model.expansion import expand_replicas, name_replicas
 from splitbrain.harness.compose.model.files import list_mounted, read_texts
@@ -112,6 +112,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._address_doubt: str | None = None
         self._restarts: dict[Node, tuple[int, int]] = {}
         """How often in a row each node has been restarted after an exit, and when it may be again."""
+        self._startup_exits: list[tuple[Node, ProcessExit]] = []
         self._unstarted: dict[str, str] = {}
         """The service of each node's container that Compose has yet to start, and to give its secrets."""
         self.client_service = self._choose_client_service()
@@ -489,6 +490,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             if is_held_down or count == _MAX_RESTARTS or not is_restarted(self._templates[node], state):
                 continue
             is_restarting = True
+            has_early_faults = self.first_start_watch and self.first_start_watch.nodes
+            if is_startup and not has_early_faults:
+                await self._note_startup_exit(node)
             if self.now_ns() < due_ns:
                 continue
 
@@ -496,11 +500,24 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             await restart(node)
             delay_ns = _FIRST_RESTART_NS * 2**count
             self._restarts[node] = count + 1, self.now_ns() + delay_ns
-            # Many nodes exit until their peers are up. Such an exit counts only if faults hit the first start.
-            has_early_faults = self.first_start_watch and self.first_start_watch.nodes
-            if is_startup and not has_early_faults:
-                self._exits.pop(node, None)
         return is_restarting
+
+    async def _note_startup_exit(self, node: Node) -> None:
+        """Give the node's last exit a time, by which an excuse can tell it from the node's other exits."""
+        await self.unexpected_exits(node)
+        exits = self._exits.get(node)
+        if exits and exits[-1].time_ns is None:
+            exits[-1] = exits[-1]._replace(time_ns=self.now_ns())
+            self._startup_exits.append((node, exits[-1]))
+
+    def take_startup_exits(self) -> Sequence[tuple[Node, ProcessExit]]:
+        taken = self._startup_exits
+        self._startup_exits = []
+        return taken
+
+    async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
+        """A setup that has failed may have left the node without a container."""
+        return await super().unexpected_exits(node) if node in self.containers.started else ()
 
     async def continue_startup(self, restart: StartNode) -> str | None:
         """Start the helpers that have waited for nodes, and wait for all health checks, jobs and ports."""
