@@ -442,6 +442,18 @@ def test_only_one_class_words_a_warning():
     assert find_files([*RUN_FOLDERS, "definition"], is_warning) == {"nodes/warnings.py"}
 
 
+def test_every_warning_says_what_to_do():
+    def lacks_advice(node: ast.AST) -> bool:
+        if not isinstance(node, ast.Call):
+            return False
+        function = ast.unparse(node.func)
+        if function == "Gap" and node.args and ast.unparse(node.args[0]) == "Effect.WARN":
+            return len(node.args) < 4
+        return function.endswith("warnings.add") and len(node.args) < 3
+
+    assert not find_functions([""], lacks_advice)
+
+
 def test_the_results_are_built_once():
     """Only what is known after the results exist may be added: by a wrapper, by a second run, or about their text."""
     assert find_functions(["."], lambda node: is_call_of(node, "Results")) == {"checks/results.py:build_results"}

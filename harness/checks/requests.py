@@ -28,7 +28,7 @@ from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault, list_alternatives
 from splitbrain.harness.nemesis.selection import is_skipped, missing_capabilities, select_layers
-from splitbrain.harness.nemesis.substitution import describe_substitutions
+from splitbrain.harness.nemesis.substitution import CONTEXT_ADVICE, describe_substitutions
 
 
 class Requests:
@@ -93,7 +93,7 @@ class Requests:
     def _check(self, gaps: Sequence[Gap]) -> Check:
         test = self._test
         if unfinished := [substitution for substitution in self._observations.substitutions if substitution.problem]:
-            return _inconclusive(describe_substitutions(unfinished))
+            return _inconclusive(f"{describe_substitutions(unfinished)}; {CONTEXT_ADVICE}")
         if missed := describe_missed_point(test, self.faults):
             return _inconclusive(missed)
         expected = self._list_expected_faults()

@@ -92,10 +92,7 @@ class Padding:
         failure_rate = (smaller + 1) / (smaller + self._stored_count + 1)
         if larger < _MIN_REFUSALS or failure_rate**larger > _MAX_CHANCE:
             return None
-        problem = (
-            f"all {larger} updates of more than {self._max_stored_bytes} bytes failed, so such values are untested"
-        )
-        return f"{problem}; run `splitbrain try`, and lower `max_value_bytes` if the system cannot store them"
+        return f"all {larger} updates of more than {self._max_stored_bytes} bytes failed, so such values are untested"
 
     def unpad(self, key: object, stored: object) -> object:
         """Return what the history records for a reply: the value whose string it is, or else how it is damaged."""

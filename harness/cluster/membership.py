@@ -176,7 +176,8 @@ class Members:
                 await self.end(node)
         except EnvironmentFailure as failure:
             self.failure = failure
-            environment.warnings.add("members", f"an attempt to change the members failed: {failure}")
+            message = f"an attempt to change the members failed: {failure}"
+            environment.warnings.add("members", message, "look for the cause in the logs", may_be_damage=True)
             return False
         return True
 

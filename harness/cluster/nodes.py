@@ -125,7 +125,10 @@ class LiveNodes:
             return Shutdown(was_running=True, was_killed=False)
         if outcome.was_killed:
             warning = f"{node} did not exit within {timeout_s:g} s of SIGTERM, and was killed"
-            self.environment.warnings.add(SHUTDOWN, warning)
+            advice = f"look for the cause in {node}/node.log"
+            if cause == SHUT_DOWN:
+                advice += ", or raise the limit, as in shutdown:timeout=30s"
+            self.environment.warnings.add(SHUTDOWN, warning, advice, may_be_damage=True)
         return outcome
 
     async def upgrade(self, node: Node) -> str | None:

@@ -55,7 +55,8 @@ def ask_operations(
             _warnings.setdefault((system, command), Warnings(say)).add(
                 "client",
                 f"the client {command} did not report ready without a node, so its `status` is not used and "
-                f"the default workload is {system.workloads[0]}; print ready before connecting, or raise "
+                f"the default workload is {system.workloads[0]}",
+                "print ready before connecting, or raise "
                 f"{describe_setting('startup_timeout')} if it needs more than {timeout_s:g} s",
             )
     return _answers.get(key)

@@ -44,7 +44,7 @@ def merge_sweeps(store: Path, sweeps: Mapping[str, Sweep]) -> None:
 class Memory:
     """The file of one sweep."""
 
-    def __init__(self, store: Path, name: str, warn: Callable[[str], None]) -> None:
+    def __init__(self, store: Path, name: str, warn: Callable[[str, str], None]) -> None:
         self._path = store / DIRECTORY / f"{name}.json"
         self._warn = warn
         self._sweep = Sweep()
@@ -89,4 +89,4 @@ class Memory:
             yield
         except (OSError, BadRecord, EnvironmentFailure) as error:
             self._is_usable = False
-            self._warn(f"crash points are not remembered: {error}; repair or delete {self._path}")
+            self._warn(f"crash points are not remembered: {error}", f"repair or delete {self._path}")

@@ -17,7 +17,7 @@ from splitbrain.harness.safety.escape import short
 MAX_FRUITLESS_ATTEMPTS = 3
 """How often a run may fail to try a new context. Once proves little: a context may be rare, or a node slow."""
 
-_ADVICE = "if the program has changed, update the context"
+CONTEXT_ADVICE = "if the program has changed, update the context"
 _MAX_LISTED = 3
 
 
@@ -55,7 +55,7 @@ def describe_substitutions(substitutions: Sequence[Substitution]) -> str:
     parts = list(dict.fromkeys(map(str, ranked)))
     if len(parts) > _MAX_LISTED:
         parts[_MAX_LISTED:] = [f"and {len(parts) - _MAX_LISTED} more"]
-    return "; ".join([*parts, _ADVICE])
+    return "; ".join(parts)
 
 
 def format_contexts(contexts: Iterable[str]) -> str:

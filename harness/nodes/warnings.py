@@ -10,6 +10,7 @@ TEARDOWN = "teardown"
 """The topic of what could not be removed or undone."""
 EVIDENCE = "evidence"
 """The topic of logs and other files that could not be saved."""
+EVIDENCE_ADVICE = "check the free disk space, and that the file exists"
 SHUTDOWN = "shutdown"
 """The topic of nodes that had to be killed, because they ignored SIGTERM."""
 

@@ -93,9 +93,9 @@ async def collect_observations(session: Session, workers: Sequence[Worker]) -> N
         observations.points = await environment.points.count(session.test.nodes)
     observations.unused = await environment.find_unused()
     warnings = list_data_warnings(session.test, session.system, session.workload)
-    warnings |= list_ignored_attributes(session.test, session.system, session.workload, session.recorder.peek)
-    for topic, warning in warnings.items():
-        environment.warnings.add(topic, warning)
+    warnings += list_ignored_attributes(session.test, session.system, session.workload, session.recorder.peek)
+    for warning in warnings:
+        environment.warnings.add(warning.topic, warning.message, warning.advice)
 
     session.record_untested(NEMESIS_CHECK, await environment.describe_stray_data())
     session.record_untested(NEMESIS_CHECK, await cluster.find_unrecorded(), explains=[RECOVERY])

@@ -24,7 +24,7 @@ from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.faults.transfer import TransferFault
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 from splitbrain.harness.nemesis.impact import omit_closing
-from splitbrain.harness.nemesis.substitution import describe_substitutions
+from splitbrain.harness.nemesis.substitution import CONTEXT_ADVICE, describe_substitutions
 from splitbrain.harness.run.operations.data import list_data_omissions
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System
@@ -101,7 +101,7 @@ def _list_unexercised(test: Test, system: System, clusters: Sequence[Judgement])
         message = f"the profile {test.profile} was not tested: {reason}"
         gaps.append(Gap(Effect.WARN, own_profile, message, "provide what it lacks, or name the profiles to explore"))
     if substitutions := last.observations.substitutions:
-        gaps.append(Gap(Effect.WARN, "context", describe_substitutions(substitutions)))
+        gaps.append(Gap(Effect.WARN, "context", describe_substitutions(substitutions), CONTEXT_ADVICE))
     return gaps
 
 

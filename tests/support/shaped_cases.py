@@ -331,6 +331,8 @@ class Outcome:
 
     def find_broken_law(self):
         """Return what is wrong with the verdict, or None."""
+        if not all(warning.advice for warning in self.run.results.warning_details):
+            return "a warning does not say what to do"
         if self.harms:
             is_reported = self.run.verdict == "invalid" or any(map(self.warns_about, self.harms))
             return None if is_reported else "a harm was not reported"

@@ -28,8 +28,8 @@ _FILE_SETTING = r"""(?m)^(?:export )?COMPOSE_FILE=["']?([^"'\s]+)"""
 """The value in a line of `.env` such as `export COMPOSE_FILE="compose.yaml:test.yaml"`."""
 
 
-def _warn(project: Project, text: str) -> None:
-    project.warnings.add("project", text)
+def _warn(project: Project, message: str, advice: str) -> None:
+    project.warnings.add("project", message, advice)
 
 
 def warn_of_omitted_files(project: Project) -> None:
@@ -43,7 +43,7 @@ def warn_of_omitted_files(project: Project) -> None:
         files = [*map(os.path.relpath, project.files), *omitted]
         flags = " ".join(f"--compose {shell(file)}" for file in files)
         problem = f"`docker compose up` would also merge {', '.join(omitted)}, which this test leaves out"
-        _warn(project, f"{problem}; add it: {flags}")
+        _warn(project, problem, f"add it: {flags}")
 
 
 def _list_default_files(file: Path) -> list[Path]:
@@ -75,7 +75,7 @@ def warn_of_unmounted(project: Project, copied: Collection[str]) -> None:
     for name in copied:
         path = Path(os.path.normpath(project.file.parent / name))
         if not any(path.is_relative_to(source) for source in sources):
-            _warn(project, f"`copied` has {name}, which no service mounts; give the path as it is in `volumes`")
+            _warn(project, f"`copied` has {name}, which no service mounts", "give the path as it is in `volumes`")
 
 
 def leave_out_refused(project: Project, optional: Collection[str]) -> Project:
@@ -83,7 +83,8 @@ def leave_out_refused(project: Project, optional: Collection[str]) -> Project:
     refused = []
     for name in sorted(optional):
         if problem := next(_find_problems(project.services[name]), None):
-            _warn(project, f"the service {name} is in a profile of the nodes, but is left out, because it {problem}")
+            message = f"the service {name} is in a profile of the nodes, but is left out, because it {problem}"
+            _warn(project, message, "if the test needs the service, change that in an override file")
             refused.append(name)
     return project.without(refused)
 
@@ -92,7 +93,8 @@ def require_isolable(project: Project, nodes: Collection[str], jobs: Collection[
     """Raise `UsageError` for the first setting with which a run could reach something that is not its own."""
     for name, service in project.services.items():
         for risk in _find_risks(service):
-            _warn(project, f"the service {name} {risk}, through which it could change what is outside the test")
+            message = f"the service {name} {risk}, through which it could change what is outside the test"
+            _warn(project, message, "if the test can do without that, remove it in an override file")
 
     for name, service in project.services.items():
         problems = list(_find_problems(service))

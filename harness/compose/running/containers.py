@@ -13,7 +13,7 @@ from splitbrain.harness.environments.docker.containers import last_log_lines, sa
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.nodes.warnings import EVIDENCE
+from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import HELPER_LOGS
 
@@ -69,7 +69,9 @@ class ServiceContainers:
         return f"exited with status {state.exit_code}{printed}"
 
     async def warn_of_exit(self, helper: str) -> None:
-        self._environment.warnings.add(f"service {helper}", f"the service {helper} {await self.describe_exit(helper)}")
+        message = f"the service {helper} {await self.describe_exit(helper)}"
+        advice = f"look for the cause in {HELPER_LOGS}"
+        self._environment.warnings.add(f"service {helper}", message, advice, may_be_damage=True)
 
     async def list_neighbours(self, service: str) -> list[str]:
         """Return the addresses with which the service has exchanged packets lately."""
@@ -95,4 +97,4 @@ class ServiceContainers:
                 target.parent.mkdir(exist_ok=True)
                 await self._engine.call(f"read the log of {name}", save, ENGINE_DEADLINE_S)
             except (EnvironmentFailure, OSError) as error:
-                self._environment.warnings.add(EVIDENCE, f"{name}: no log: {error}")
+                self._environment.warnings.add(EVIDENCE, f"{name}: no log: {error}", EVIDENCE_ADVICE)

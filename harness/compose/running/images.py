@@ -194,7 +194,7 @@ class _BuildPlan:
         if self._has_other_builds(name):
             problem = f"the Dockerfile of {name} cannot be read ({reason})"
             advice = "if it names another service's image, run `docker compose build` first, or an old one is tested"
-            self._project.warnings.add("project", f"{problem}; {advice}")
+            self._project.warnings.add("project", problem, advice)
 
     def _rebase(self, image: str, dependents: tuple[str, ...]) -> str | None:
         """If another service builds the image, even in an inactive profile, add that build and return our tag."""

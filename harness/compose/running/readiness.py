@@ -80,7 +80,7 @@ class Readiness:
         for job in guessed:
             self.jobs.remove(job)
             advice = "to spare runs this wait, add the line `jobs` that `splitbrain try` prints"
-            self.environment.warnings.add(f"service {job}", f"{job} is still running, so it may be no job; {advice}")
+            self.environment.warnings.add(f"service {job}", f"{job} is still running, so it may be no job", advice)
         return bool(guessed)
 
     async def _note_exit(self, helper: str, code: int) -> None:

@@ -59,7 +59,8 @@ class FileSubnet:
                 if not is_needed and not await self._find_mention(network.list_fixed(self.model)):
                     return False
                 is_needed = True
-                self.warnings.add(_TOPIC, f"runs that need the subnet {pool.subnet} take turns, so this one waits")
+                message = f"runs that need the subnet {pool.subnet} take turns, so this one waits"
+                self.warnings.add(_TOPIC, message, "to run them at once, replace fixed addresses with service names")
             else:
                 # The engine does not list the network of a run while it creates or removes it.
                 lost_races += 1
@@ -72,15 +73,13 @@ class FileSubnet:
         """Warn that the run has replaced these addresses and subnets. Return a doubt if an image has one of them."""
         if not moved:
             return None
-        advice = (
-            "a run keeps one subnet of the file: the one that --subnet names, or else that of the nodes if it is free"
-        )
+        advice = "name the subnet to keep with --subnet; by default, a run keeps that of the nodes if it is free"
         if mention := await self._find_mention(moved):
-            doubt = f"{mention}, which this run had to change; {advice}"
-            self.warnings.add(_TOPIC, doubt)
-            return doubt
+            message = f"{mention}, which this run had to change"
+            self.warnings.add(_TOPIC, message, advice)
+            return f"{message}; {advice}"
         if not is_requested:  # the search cannot see into compressed files
-            self.warnings.add(_TOPIC, f"this run has changed {min(moved)}, but not inside images; {advice}")
+            self.warnings.add(_TOPIC, f"this run has changed {min(moved)}, but not inside images", advice)
         return None
 
     async def _find_mention(self, addresses: Collection[str]) -> str | None:

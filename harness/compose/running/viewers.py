@@ -62,7 +62,9 @@ class Viewers:
     def _note_stale(self, view: View, reason: str) -> None:
         problem = f"in {view.target}, the service {view.viewer} may see wrong data, because {reason}"
         self.stale.setdefault(view, problem)
-        self._warnings.add(f"service {view.viewer}", problem)
+        self._warnings.add(
+            f"service {view.viewer}", problem, "if the nodes or clients need it, test without disk faults"
+        )
 
     # -- starting
 

@@ -304,11 +304,11 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
                 self._engine, self._token, self._hosts, self._nodes_with_commands, self._stopped, lambda line: None
             )
         except EnvironmentFailure as error:
-            self.warnings.add(TEARDOWN, f"teardown: {error}; {HEAL_HINT}")
+            self.warnings.add(TEARDOWN, f"teardown: {error}", HEAL_HINT)
             return False
         if self._engine.unconfirmed_calls:  # a container may still be created, and would then be left behind
             self.warnings.add(
-                TEARDOWN, f"teardown: the engine has not confirmed: {self._engine.unconfirmed_calls}; {HEAL_HINT}"
+                TEARDOWN, f"teardown: the engine has not confirmed: {self._engine.unconfirmed_calls}", HEAL_HINT
             )
             return False
         return True
@@ -392,7 +392,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         self.address_changes += before != (self._locations, self._endpoints)
         if new != old:
             self._moves.append(f"{node} came back at the address {new} instead of {old}")
-            self.warnings.add("addresses", self._moves[-1])
+            self.warnings.add("addresses", self._moves[-1], "give the container a fixed address")
         return renamed
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:

@@ -30,7 +30,7 @@ from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import NodeLocation
-from splitbrain.harness.nodes.warnings import EVIDENCE, TEARDOWN
+from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE, TEARDOWN
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import read_setup_commands, read_start_commands
 
@@ -222,7 +222,7 @@ class LocalEnvironment(AgentEnvironment):
             try:
                 await step()
             except (EnvironmentFailure, OSError) as error:
-                self.warnings.add(TEARDOWN, f"teardown: {error}")
+                self.warnings.add(TEARDOWN, f"teardown: {error}", HEAL_HINT)
                 clean = False
         self._disconnect_agents()
         if self._networks is not None:
@@ -264,7 +264,7 @@ class LocalEnvironment(AgentEnvironment):
                 except shutil.SameFileError:
                     continue
                 except OSError as error:
-                    self.warnings.add(EVIDENCE, f"{node}: no {source.name}: {error.strerror}")
+                    self.warnings.add(EVIDENCE, f"{node}: no {source.name}: {error.strerror}", EVIDENCE_ADVICE)
             await self._fetch_times(node, directory)
 
 

@@ -59,7 +59,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation, attach_runner, next_member_name
 from splitbrain.harness.nodes.runtime import Connection
-from splitbrain.harness.nodes.warnings import EVIDENCE
+from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import LOG_TIMES, save
 from splitbrain.harness.systems.base import System
@@ -538,7 +538,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
                 try:
                     await self._fetch_file(node, name, directory / node / PurePosixPath(name).name)
                 except (EnvironmentFailure, OSError) as error:
-                    self.warnings.add(EVIDENCE, f"{node}: no {name}: {error}")
+                    self.warnings.add(EVIDENCE, f"{node}: no {name}: {error}", EVIDENCE_ADVICE)
             await self._fetch_times(node, directory)
 
     async def _fetch_times(self, node: Node, directory: Path) -> None:

@@ -143,7 +143,7 @@ class SshEnvironment(AgentEnvironment):
             await installation.clean(connection, self._directories[node], f"{CHAIN_PREFIX}-{self._node_token(node)}-")
         except (EnvironmentFailure, UsageError) as error:
             self.warnings.add(
-                TEARDOWN, f"teardown: {error}; `splitbrain heal` removes what is left on {self._hosts[node].host}"
+                TEARDOWN, f"teardown: {error}", f"`splitbrain heal` removes what is left on {self._hosts[node].host}"
             )
             return False
         return True

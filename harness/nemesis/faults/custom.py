@@ -117,5 +117,5 @@ async def stop_abandoned_faults(cluster: Cluster) -> None:
             await repair()
     for name, error in (await cluster.custom_faults.finish(_ABANDONED_STOP_S)).items():
         environment.warnings.add(
-            TEARDOWN, f"teardown: the custom fault {name} may still be active, so undo it yourself: {error}"
+            TEARDOWN, f"teardown: the custom fault {name} may still be active: {error}", "undo it yourself"
         )

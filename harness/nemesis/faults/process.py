@@ -25,7 +25,6 @@ from splitbrain.harness.nemesis.injection import Injection, Observations, build_
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 from splitbrain.harness.nemesis.units import time_ms
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
-from splitbrain.harness.nodes.warnings import SHUTDOWN
 from splitbrain.harness.safety.escape import short
 
 ROLE_PARAMETER: Mapping[str, str] = {"role": "router"}
@@ -136,11 +135,7 @@ class Stopped(Injection, frozen=True):
         return ", ".join(self.nodes)
 
     async def apply(self, cluster: Cluster) -> Mapping[Node, Shutdown]:
-        outcomes = await cluster.on_all(self.nodes, partial(cluster.stop, timeout_s=self.timeout_s))
-        if any(outcome.was_killed for outcome in outcomes.values()):
-            advice = "if a node needs longer to exit, raise the limit, as in shutdown:timeout=30s"
-            cluster.environment.warnings.add(SHUTDOWN, advice)
-        return outcomes
+        return await cluster.on_all(self.nodes, partial(cluster.stop, timeout_s=self.timeout_s))
 
     async def undo(self, cluster: Cluster) -> None:
         await cluster.on_all(self.nodes, cluster.start)

@@ -18,7 +18,7 @@ from splitbrain.harness.environments.base import Programs
 from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.runtime import Origin
-from splitbrain.harness.nodes.warnings import EVIDENCE
+from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.crash_files import locate_archive, locate_record, read_crashes
@@ -43,7 +43,7 @@ async def keep_crashes(
         try:
             await _save_crashes(environment.crashes, judgement, cluster, run)
         except (EnvironmentFailure, OSError) as error:
-            environment.warnings.add(EVIDENCE, f"the crashes of the nodes could not be saved: {error}")
+            environment.warnings.add(EVIDENCE, f"the crashes of the nodes could not be saved: {error}", EVIDENCE_ADVICE)
 
 
 async def _save_crashes(recorder: CrashRecorder, judgement: Judgement, cluster: Cluster, run: Path) -> None:

@@ -29,7 +29,7 @@ def remove_node_data(run: Path, nodes: Iterable[str], warnings: Warnings) -> Non
             elif data.is_dir():
                 shutil.rmtree(data)
         except OSError as error:
-            warnings.add(TEARDOWN, f"{data} cannot be removed: {error}")
+            warnings.add(TEARDOWN, f"{data} cannot be removed: {error}", "remove it yourself")
 
 
 def list_node_files(run: Path, nodes: Iterable[str]) -> list[str]:

@@ -11,7 +11,7 @@ from splitbrain.harness.clients.padding import Padding
 from splitbrain.harness.definition.revisions import find_first_revision
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.gaps import Gap
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.support import find_max_keys, find_max_value_bytes
 from splitbrain.harness.workloads.bank import Bank
@@ -46,30 +46,32 @@ def get_padding(workload: Workload) -> Padding | None:
     return workload.stored_padding if isinstance(workload, Register) else None
 
 
-def list_data_warnings(test: Test, system: System, workload: Workload) -> dict[str, str]:
-    """Return what the adapter offers, but the workload of a cluster could not test, by topic."""
-    warnings = {}
+def list_data_warnings(test: Test, system: System, workload: Workload) -> list[Gap]:
+    """Return what the adapter offers, but the workload of a cluster could not test."""
+    warnings = []
     could_delete = isinstance(workload, Deleting) and workload.client_can_delete and system.can_delete
     if could_delete and test.simulates_programs and not test.behaviour.varies_data:
         # A pinned seed without a revision is repeated with deletes if it has this warning (`testing.run`).
         problem = f"the client can delete, but revision {test.revision_number} has no deletes"
-        warnings[DELETES] = f"{problem}; set revision={find_first_revision(lambda behaviour: behaviour.varies_data)}"
+        advice = f"set revision={find_first_revision(lambda behaviour: behaviour.varies_data)}"
+        warnings.append(Gap(Effect.WARN, DELETES, problem, advice))
     padding = get_padding(workload)
     if padding is not None and (refusals := padding.describe_refused_sizes()):
-        warnings[SIZES] = refusals
+        advice = "run `splitbrain try`, and lower `max_value_bytes` if the system cannot store them"
+        warnings.append(Gap(Effect.WARN, SIZES, refusals, advice, name=f"{SIZES} refused"))
     return warnings
 
 
 def list_ignored_attributes(
     test: Test, system: System, workload: Workload, list_history: Callable[[], Sequence[Event]]
-) -> dict[str, str]:
-    """Return a warning for each of the adapter's declarations that the run has not respected, by attribute."""
-    warnings = {}
+) -> list[Gap]:
+    """Return a warning for each of the adapter's declarations that the run has not respected."""
+    warnings = []
     revision = find_first_revision(lambda behaviour: behaviour.has_obligations and behaviour.limits_keys)
     advice = f"use revision {revision} or later"
     if system.may_rejoin_as_standby and not test.behaviour.has_obligations:
         problem = f"`may_rejoin_as_standby` has no effect in revision {test.revision_number}"
-        warnings["may_rejoin_as_standby"] = f"{problem}; {advice}"
+        warnings.append(Gap(Effect.WARN, "may_rejoin_as_standby", problem, advice))
 
     if system.max_keys is None:
         return warnings
@@ -77,16 +79,16 @@ def list_ignored_attributes(
     key_count = sum(key is not None for key in keys)
     if key_count > system.max_keys:
         problem = f"the run used {key_count} keys, although `max_keys` is {system.max_keys}"
-        warnings["max_keys"] = f"{problem}; {_explain_own_keys(test, workload) or advice}"
+        warnings.append(Gap(Effect.WARN, "max_keys", problem, _advise_on_own_keys(test, workload) or advice))
     return warnings
 
 
-def _explain_own_keys(test: Test, workload: Workload) -> str | None:
-    """Return who has chosen the keys, if that was not the harness."""
+def _advise_on_own_keys(test: Test, workload: Workload) -> str | None:
+    """Return advice if the harness has not chosen the keys."""
     if not workload.is_auditable:
-        return f"the custom workload {workload.name} chooses its own keys"
+        return f"let the custom workload {workload.name} choose fewer keys"
     if test.operations is not None and test.behaviour.limits_keys:
-        return "the test's `operations` name their own keys"
+        return "name fewer keys in the test's `operations`"
     return None
 
 

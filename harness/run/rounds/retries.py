@@ -43,7 +43,7 @@ class FailedPoints:
         self._failed_crash: FailedPoint | None = None
         """The crash in the round in which this run has failed."""
         self._retried: list[str] = []
-        self._warnings: dict[str, str] = {}
+        self._warnings: dict[str, Gap] = {}
 
     def choose_retry(
         self, sweep: Sweep, can_retry: Callable[[FailedPoint], bool], crashes: Collection[str]
@@ -65,7 +65,7 @@ class FailedPoints:
         confirmed = [failure for failure in sweep.failures if self.campaign in (None, failure.campaign)]
         avoided = [failure for failure in confirmed if sweep.is_specific(failure)]
         for failure in avoided:
-            self._warnings[f"avoided {failure}"] = f"a crash point that has failed before was avoided: {failure}"
+            self._warn(failure, "avoided", "was avoided", "fix that failure, or nothing after the point is tested")
         return replace(sweep, failures=avoided)
 
     def note_hit(self, sweep: Sweep, crash: FailedPoint, has_failed: bool) -> None:
@@ -86,7 +86,12 @@ class FailedPoints:
             sweep.note_outcome(retry, has_failed=False)
         self._retried.append(str(retry))
         if not is_reached:
-            self._warnings[f"missed {retry}"] = f"a crash point that has failed before was not reached: {retry}"
+            self._warn(retry, "missed", "was not reached", "raise --time-limit, unless a fix has removed the point")
+
+    def _warn(self, point: FailedPoint, verb: str, outcome: str, advice: str) -> None:
+        topic = f"{verb} {point}"
+        message = f"a crash point that has failed before {outcome}: {point}"
+        self._warnings[topic] = Gap(Effect.WARN, topic, message, advice, name=f"{verb} point")
 
     def note_rules(self, sweep: Sweep, cluster: Judgement, has_failed_round: bool) -> None:
         """Remember the rules that the cluster has broken, and which of them it broke without a crash point.
@@ -145,7 +150,7 @@ class FailedPoints:
         ]
 
     def list_gaps(self) -> list[Gap]:
-        return [Gap(Effect.WARN, topic, message) for topic, message in self._warnings.items()]
+        return list(self._warnings.values())
 
 
 def _find_campaign(directory: RunDirectory) -> str | None:

@@ -50,7 +50,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation, next_member_name
 from splitbrain.harness.nodes.runtime import Connection, Connections, Origin
 from splitbrain.harness.nodes.timeouts import read_timeouts
-from splitbrain.harness.nodes.warnings import EVIDENCE
+from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import defines_upgrade_command, format_commands
@@ -204,7 +204,7 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
                         shutil.copyfile(path, directory / name / path.name)
                 write_printed_lines(directory / name / PRINTED_LINES, node.host.output.lines)
             except OSError as error:
-                self.warnings.add(EVIDENCE, f"{name}: its logs could not be saved: {error}")
+                self.warnings.add(EVIDENCE, f"{name}: its logs could not be saved: {error}", EVIDENCE_ADVICE)
 
     def list_versions(self) -> Mapping[str, str]:
         return {"python": ", ".join(self._python_versions), **_find_library_versions(self._opened_files.paths)}
