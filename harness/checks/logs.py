@@ -91,7 +91,7 @@ def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None, excuse
             missing.append(name)
 
     if failures := [_build_failure(pattern, matches) for pattern, matches in fatal.items() if matches]:
-        return failed_check(failures, is_complete=not missing)
+        return failed_check(failures, is_complete=not missing and doubtful is None)
     if missing:
         return Check(Verdict.UNKNOWN, f"not every log was searched: {', '.join(missing)} could not be fetched")
     if doubtful is not None:

@@ -81,7 +81,8 @@ def check_exits(
             failures.append(CheckFailure(str(node_exit), "", crash_violation(node_exit)))
 
     if failures:
-        return msgspec.structs.replace(failed_check(failures), detail=detail)
+        is_complete = not doubts and not policy.find_external(exits)
+        return msgspec.structs.replace(failed_check(failures, is_complete=is_complete), detail=detail)
     if doubts:
         return Check(Verdict.UNKNOWN, doubts[0], detail)
     if external := policy.find_external(exits):

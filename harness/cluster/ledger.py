@@ -263,11 +263,12 @@ class DisruptionLedger:
                 self.note_change()
 
     def excuse_period(
-        self, node: Node, checks: Sequence[str], reason: str, until: str, period_ns: tuple[int, int]
-    ) -> None:
-        """Excuse the node for a period that is over."""
+        self, node: Node | None, checks: Sequence[str], reason: str, until: str, period_ns: tuple[int, int]
+    ) -> Excuse:
+        """Excuse the node, or else the cluster, for a period that is over."""
         begin, end = (time_ns / 1e9 for time_ns in period_ns)
         self.excuses.append(Excuse(node=node, checks=tuple(checks), reason=reason, until=until, begin=begin, end=end))
+        return self.excuses[-1]
 
     async def withdraw(self, node: Node, until: str, delay_s: float = 0) -> bool:
         """End the node's excuses that last until this, for exits after `delay_s`. Return whether one covers an exit."""

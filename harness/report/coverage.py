@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from splitbrain.harness.checks.exercised import PointRow, rank_points
 from splitbrain.harness.cluster.ledger import Excuse
 from splitbrain.harness.report.html import Table
@@ -12,6 +14,8 @@ from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaign.coverage import SystemCoverage
+    from splitbrain.harness.checks.results import Results
+    from splitbrain.harness.stored_runs.run import SavedResults
 
 _MAX_TABLE_ROWS = 300
 _MAX_PROFILES = 20
@@ -75,6 +79,12 @@ def build_point_tables(systems: Mapping[str, SystemCoverage]) -> list[Table]:
         for system, coverage in systems.items()
         if coverage.points
     ]
+
+
+def list_excuses(results: Results | SavedResults) -> list[Excuse]:
+    """Return the excuses of all clusters of a run."""
+    earlier = [excuse for cluster in results.earlier_clusters or () for excuse in cluster.excuses]
+    return [*results.excuses, *(replace(each, reason=f"in an earlier cluster, {each.reason}") for each in earlier)]
 
 
 def describe_excuses(excuses: Sequence[Excuse]) -> list[Fact]:

@@ -9,7 +9,7 @@ from pathlib import Path
 from splitbrain.checkers.models import name_promise
 from splitbrain.harness.campaign.coverage import sum_points
 from splitbrain.harness.nemesis.impact import Effect, FaultRow
-from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
+from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines, list_excuses
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.text import check_lines, render_error_lines
 from splitbrain.harness.safety.escape import short, terminal
@@ -100,7 +100,7 @@ def _render_faults(row: Row, results: SavedResults | None) -> list[str]:
 def _render_coverage(row: Row, results: SavedResults | None) -> list[str]:
     points = results.points if results else sum_points([row])
     warnings = results.warnings if results else row.warnings
-    excuses = describe_excuses(results.excuses if results else ())
+    excuses = describe_excuses(list_excuses(results) if results else ())
     return format_lines([*excuses, *describe_coverage(row.profile, row.failovers, points, warnings)])
 
 

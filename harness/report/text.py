@@ -28,7 +28,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature, signature_of
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nemesis.scenario import list_single_roles
-from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
+from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines, list_excuses
 from splitbrain.harness.safety import escape
 from splitbrain.harness.safety.untrusted import BadRecord, require_file
 from splitbrain.harness.store import PAGE
@@ -295,7 +295,7 @@ def _render_counts(results: Results) -> list[str]:
         lines.append(f"preloaded      {results.preloaded} keys")
     if results.leader_changes is not None:
         lines.append(f"elections won  {results.leader_changes}")
-    lines += format_lines([*describe_excuses(results.excuses), *coverage])
+    lines += format_lines([*describe_excuses(list_excuses(results)), *coverage])
     return lines
 
 

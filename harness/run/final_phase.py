@@ -12,7 +12,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.checks.findings import Findings, Recovery, add_findings
 from splitbrain.harness.checks.history import check_history, copy_for_early_check
-from splitbrain.harness.checks.outcome import combine_rounds
+from splitbrain.harness.checks.outcome import Check, combine_rounds
 from splitbrain.harness.checks.recovery import describe_failure
 from splitbrain.harness.checks.wanted import has_wanted
 from splitbrain.harness.clients.base import is_answer
@@ -381,12 +381,24 @@ class FinalPhase:
         may_be_early = self._create_subject().shortens_convergence and not session.keys.has_all_keys
         if may_be_early and any(row.verdict is not Verdict.VALID for row in rows.values()):
             # These checks may compare more of the replicas than clients can read.
+            began_ns = self._environment.now_ns()
             await self._environment.sleep(session.system.convergence_s)
-            rows = await run_checks()
+            early, rows = rows, await run_checks()
+            self._excuse_early_checks(early, rows, began_ns)
         if self._has_run_custom_checks:
             rows = {name: combine_rounds(observations.custom_checks[name], row) for name, row in rows.items()}
         observations.custom_checks = rows
         self._has_run_custom_checks = True
+
+    def _excuse_early_checks(self, early: Mapping[str, Check], later: Mapping[str, Check], began_ns: int) -> None:
+        """Record the custom checks that have passed only after the wait for convergence."""
+        passed = [name for name, check in later.items() if check.verdict is Verdict.VALID]
+        excused = tuple(name for name in passed if early[name].verdict is Verdict.INVALID)
+        if excused:
+            period_ns = began_ns, self._environment.now_ns()
+            reason = "the replicas did not have to agree yet"
+            excuse = self._cluster.ledger.excuse_period(None, excused, reason, "`convergence_s` is over", period_ns)
+            excuse.used_by = excused
 
     async def run_closing_audit(self) -> None:
         """Examine the cluster once more, now with an audit, if the test has an audit only at its very end."""

@@ -99,6 +99,10 @@ class _Check(_Failure, frozen=True, kw_only=True):
     legacy: Identity | None = None
 
 
+class _EarlierCluster(msgspec.Struct, frozen=True):
+    excuses: Sequence[Excuse] = ()
+
+
 class SavedResults(msgspec.Struct, frozen=True):
     """The fields of `results.json` that have the same meaning in every version."""
 
@@ -133,6 +137,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     requests: Sequence[Request] | None = None
     """None in the results of earlier releases."""
     excuses: Sequence[Excuse] = ()
+    earlier_clusters: Sequence[_EarlierCluster] = ()
     exits: object = None
     settings: Mapping[str, str] = {}
     variables: Sequence[Occurrence] = ()

@@ -30,7 +30,13 @@ from splitbrain.harness.definition.options import describe_system
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nodes.runtime import Origin
-from splitbrain.harness.report.coverage import build_excuse_table, build_point_table, describe_coverage, format_notes
+from splitbrain.harness.report.coverage import (
+    build_excuse_table,
+    build_point_table,
+    describe_coverage,
+    format_notes,
+    list_excuses,
+)
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.html import Table
 from splitbrain.harness.report.page import shrunk_run
@@ -466,7 +472,7 @@ def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod], p
     return [
         Table("Checks", ("check", "verdict", "reason"), checks),
         Table("Faults", ("from", "to", "fault", "target", "evidence"), rows),
-        build_excuse_table(results.excuses),
+        build_excuse_table(list_excuses(results)),
         _build_skip_table(results.requests or ()),
         _build_loss_table(results.fault_rows),
         build_point_table(results.points),
