@@ -37,7 +37,7 @@ def merge_sweeps(store: Path, sweeps: Mapping[str, Sweep]) -> None:
     for name, other in sweeps.items():
         if not re.fullmatch("[0-9a-f]{16}", name):  # the name becomes a path, and must be one from `name_subject`
             continue
-        with Memory(store, name, lambda notice: None).open() as sweep:
+        with Memory(store, name, lambda message, advice: None).open() as sweep:
             sweep.merge(other)
 
 

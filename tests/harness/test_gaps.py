@@ -32,7 +32,8 @@ def test_an_unmet_request_is_listed_as_a_request_and_not_as_skipped(is_required)
 
 def test_a_gap_never_hides_a_violation():
     checks = {"recovery": Check(Verdict.INVALID, "no leader")}
-    assert apply_gaps(checks, [Gap(Effect.RUN_UNKNOWN, "recovery", "why")]) == checks
+    amended = apply_gaps(checks, [Gap(Effect.RUN_UNKNOWN, "recovery", "why")])
+    assert amended == {"recovery": Check(Verdict.INVALID, "no leader", is_complete=False)}
 
 
 def test_an_earlier_gap_is_kept_once_with_its_first_place():

@@ -171,7 +171,7 @@ def test_a_file_that_cannot_be_used_is_reported_once_and_left_alone(tmp_path, da
         (tmp_path / DIRECTORY).rename(tmp_path / "elsewhere")
         (tmp_path / DIRECTORY).symlink_to("elsewhere")
     notices, hits = [], []
-    memory = Memory(tmp_path, "a", notices.append)
+    memory = Memory(tmp_path, "a", lambda message, advice: notices.append(message + advice))
     for _ in range(2):
         with memory.open() as sweep:
             hits += play(sweep, 1)
