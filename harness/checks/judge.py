@@ -105,7 +105,7 @@ def judge(
     is_history_in_doubt = any(HISTORY_CHECK in each.checks and not each.is_certain for each in observations.excuses)
     if observations.layer_failure is not None or is_history_in_doubt:  # a violation would be withdrawn
         on_violation = _do_nothing
-    faults = [_review_interruption(row, observations.excuses) for row in _list_faults(events, observations)]
+    faults = tuple(_review_interruption(row, observations.excuses) for row in _list_faults(events, observations))
     requests = Requests(test, observations, faults, events)
     exits = find_unexplained_exits(observations.exits or (), observations.excuses)
 

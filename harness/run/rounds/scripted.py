@@ -243,11 +243,18 @@ class ScriptedRounds(RoundSource):
             return (FinalPhase.examine_deferred_keys, FinalPhase.run_closing_audit)
         examine_keys: FinalStep = FinalPhase.examine_deferred_keys
         if self._reads_every_copy(final_phase):
-            examine_keys = FinalPhase.examine_every_copy
+            # Later runs avoid a crash point that has failed, so they will look at every copy instead.
+            has_failed_point = self._has_failed and self._played.point is not None and bool(self._session.test.profile)
+            examine_keys = _examine_without_closing_faults if has_failed_point else FinalPhase.examine_every_copy
         elif self._session.keys.omits_earlier_rounds or self.reads_keys_again(final_phase):
             # Each round has read only its own keys, but it may have destroyed the data of an earlier round.
             examine_keys = FinalPhase.examine_all_keys
         return (examine_keys, FinalPhase.examine_after_late_exits, FinalPhase.run_closing_audit)
+
+
+async def _examine_without_closing_faults(final_phase: FinalPhase) -> None:
+    final_phase.note_untried("the look at every copy did not take place")
+    await final_phase.examine_all_keys()
 
 
 async def _skip_closing_steps(final_phase: FinalPhase) -> None:

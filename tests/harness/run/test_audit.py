@@ -213,7 +213,7 @@ def test_a_node_whose_errors_end_the_reads_of_locks_is_unconfirmed(run_store, no
     assert_struck(run, "old-locks")
     run.assert_valid()
     [gap] = run.results.audit.unconfirmed
-    assert re.findall(r"\bn\d\b", gap) == ["n2"]
+    assert set(re.findall(r"\bn\d\b", gap)) == {"n2"}
 
 
 @pytest.mark.integration

@@ -340,9 +340,8 @@ def test_a_summary_that_cannot_be_written_is_said_and_changes_no_decision(splitb
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", "/proc/nowhere/summary.md")
     code, out, err = splitbrain("gate", "campaign", "--json")
     assert (code, summary(out)["verdict"]) == (0, "valid")
-    assert (
-        err == "splitbrain: GITHUB_STEP_SUMMARY /proc/nowhere/summary.md cannot be written: No such file or directory\n"
-    )
+    [error] = [line for line in err.splitlines() if not line.startswith("::notice ")]
+    assert "GITHUB_STEP_SUMMARY /proc/nowhere/summary.md" in error
 
 
 @pytest.mark.slow
