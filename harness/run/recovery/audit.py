@@ -265,10 +265,11 @@ class _Audit:
             )
 
     def _report_late_updates(self) -> list[Obligation]:
-        """A failure takes until the deadline, but a sample was updated meanwhile if the workload has reads."""
+        """A failure takes until the deadline, but a sample has usually been updated meanwhile."""
         if not self._attempt.failures:
             return [LATE_UPDATES]
-        return [] if self._workload.read_kind else [replace(LATE_UPDATES, is_blocked=True)]
+        has_timed_sample = self._workload.read_kind is not None and self._probes.has_created_key
+        return [] if has_timed_sample else [replace(LATE_UPDATES, is_blocked=True)]
 
     def _find_old_keys(self) -> set[Key]:
         subject = self._subject
@@ -318,6 +319,8 @@ class _Audit:
         late = self._late_reads
         if late is None:
             return
+        if late.outcome == NOT_TRIED and self._attempt.failures:
+            late = replace(late, is_blocked=True)  # the retries of the failed obligation may have taken the time
         alike = [each for each in self._outcomes if each.topic == late.topic]
         if report_obligations(alike).has_passed:
             self._outcomes.append(late)

@@ -182,6 +182,8 @@ class _Retries:
         await self._retry_until_deadline(halfway_s)
         # The work's last operation must not delay the last tries.
         reserve_s = self._operation_timeout_s if self._list_retried() else 0
+        if self._behaviour.continues_after_failure:
+            reserve_s = min(reserve_s, self._clock.remaining_s / 2)  # or a short timeout would leave the work no time
         await work(self._clock.deadline_s - reserve_s)
         if self._list_retried() and (further := list_further()):
             self._obligations += further
