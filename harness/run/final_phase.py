@@ -11,10 +11,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.checks.findings import Findings, Recovery, add_findings
-from splitbrain.harness.checks.history import check_history, copy_for_early_check
 from splitbrain.harness.checks.outcome import Check, combine_rounds
-from splitbrain.harness.checks.recovery import describe_failure
-from splitbrain.harness.checks.wanted import has_wanted
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.gaps import Effect, Gap
@@ -23,7 +20,7 @@ from splitbrain.harness.nemesis import random_schedule
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.process import RestartFault
 from splitbrain.harness.nemesis.history import recorded_faults
-from splitbrain.harness.run import monitors
+from splitbrain.harness.run import aftermath, monitors
 from splitbrain.harness.run.actors import Actors, create_subject
 from splitbrain.harness.run.copies import Copies
 from splitbrain.harness.run.healing import heal, leave_only_lasting_faults
@@ -33,7 +30,6 @@ from splitbrain.harness.run.recovery.failed_faults import repeat_failed_faults
 from splitbrain.harness.run.recovery.lasting import examine_under_lasting_faults
 from splitbrain.harness.run.recovery.subject import Healing, Subject
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.workloads.base import Workload
 
 _MIN_UPTIME_S = 2.0
 """How long a node is watched after its last start. Many open a port before they load their data."""
@@ -63,7 +59,6 @@ class FinalPhase:
         self._exits_before_last_read = 0
         self._has_run_custom_checks = False
         self._has_spared_old_keys = False
-        self._continues = session.test.behaviour.continues_after_failure
 
     @property
     def has_recovered(self) -> bool:
@@ -77,32 +72,23 @@ class FinalPhase:
     @property
     def _can_bear_faults(self) -> bool:
         """Whether the cluster has recovered, or is at least healthy and serves every key."""
-        if self.has_recovered or not self._can_be_examined_again:
-            return self.has_recovered
+        if self.has_recovered:
+            return True
         findings = self._observations.after_healing[-1].findings
-        return not findings.is_unhealthy and not findings.unserved_keys
+        return self._can_be_examined_again and not findings.is_unhealthy and not findings.unserved_keys
 
     @property
     def _can_be_examined_again(self) -> bool:
-        """Whether a cluster that has failed may show more. A replica that lags must not get the time to catch up."""
-        last = self._observations.after_healing[-1]
-        has_answered = last.audit is not None and any(last.audit.keys_by_node.values())
-        is_possible = has_answered and last.findings.lag is None and not self._healing.has_unhealed_fault
-        return self._continues and is_possible and not self._has_wanted_recovery_failure()
-
-    def _has_wanted_recovery_failure(self) -> bool:
-        wanted = self._test.look_for
-        if not wanted:
-            return False
-        events = self._session.recorder.peek()
-        checks = (describe_failure(self._test, recovery, events) for recovery in self._observations.after_healing)
-        return any(check is not None and has_wanted(wanted, {RECOVERY: check}) for check in checks)
+        return not self._healing.has_unhealed_fault and aftermath.can_show_more(self._session)
 
     def may_continue_after_failure(self) -> bool:
         """Return whether the closing steps can find further failures, without harm to the evidence of the first."""
-        # A test that looks for one failure, and whose cluster has recovered, has only stopped if it found that failure.
-        is_possible = not self._test.look_for if self.has_recovered else self._can_be_examined_again
-        return self._continues and is_possible and not self._stops_at_violation(max_events=math.inf)
+        if not self._test.behaviour.continues_after_failure:
+            return False
+        if self.has_recovered and self._test.look_for:
+            return False  # the rounds have ended at the wanted failure
+        is_examinable = self.has_recovered or self._can_be_examined_again
+        return is_examinable and not aftermath.stops_at_violation(self._session, max_events=math.inf)
 
     def note_untried(self, message: str) -> None:
         """Record what the run leaves out because it has failed."""
@@ -198,16 +184,13 @@ class FinalPhase:
     async def examine_spared_keys(self) -> None:
         """Examine the keys that were left to a later step, if a failure has prevented that step."""
         has_unread_keys = self.has_deferred_reads and not self._session.keys.has_all_keys
-        if not (self._has_spared_old_keys or has_unread_keys) or not self._has_failed_examination:
+        has_passed = add_findings(self._observations.after_healing).has_passed
+        if has_passed or not (self._has_spared_old_keys or has_unread_keys):
             return
         if self.may_continue_after_failure():
             await self.examine_all_keys()
         else:
             self.note_untried("the last audit of all keys did not take place")
-
-    @property
-    def _has_failed_examination(self) -> bool:
-        return not add_findings(self._observations.after_healing).has_passed
 
     async def examine_all_keys(self) -> None:
         """Examine the keys of the preload and of all rounds."""
@@ -306,36 +289,10 @@ class FinalPhase:
 
     def _skips_closing_faults(self) -> bool:
         """Return whether a violation ends the look at every copy, and record that."""
-        stops = self._stops_at_violation()
+        stops = aftermath.stops_at_violation(self._session, _MAX_CHECKED_EVENTS)
         if stops:
             self.note_untried("the look at every copy ended at the violation")
         return stops
-
-    def _stops_at_violation(self, max_events: float = _MAX_CHECKED_EVENTS) -> bool:
-        """Return whether the history has the failure that the run looks for, or any that more reads could undo."""
-        session = self._session
-        if session.has_ended_early():
-            return True
-        if self._continues and not self._test.look_for and self._has_lasting_violations():
-            return False
-        if len(session.recorder) > max_events:
-            return False
-        limit_s = session.policy.prefix_budget.seconds or self._test.check_limit_s
-        hasty = replace(self._test, check_limit_s=limit_s)
-        ends_ns = self._observations.main_phase_ends_ns
-        excuses = copy_for_early_check(self._test, self._observations.excuses)
-        check = check_history(hasty, session.recorder.events(), ends_ns, lambda: None, excuses=excuses)
-        if self._test.look_for:
-            return has_wanted(self._test.look_for, {"linearizable": check})
-        return check.verdict is Verdict.INVALID
-
-    def _has_lasting_violations(self) -> bool:
-        """Return whether an invalid history stays invalid. The check of a set, for example, trusts the last read."""
-        workload = self._session.workload
-        audited = self._session.audited_workload
-        trusts_last_read = audited is None or (audited.checks_last_read and audited.reads_may_lag)
-        judges_end = type(workload).check_prefix is not Workload.check_prefix or self._create_subject().is_eventual
-        return workload.is_prefix_closed and not trusts_last_read and not judges_end
 
     async def examine_after_late_exits(self) -> None:
         """Examine the cluster again if a node exits soon after its last start, although it had opened its port."""
