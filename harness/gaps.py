@@ -107,7 +107,8 @@ def derive_warning_rows(gaps: Iterable[Gap]) -> list[WarningRow]:
     rows: dict[tuple[str, bool], WarningRow] = {}
     for gap in select_gaps(gaps, Effect.WARN):
         name = gap.name or gap.topic
-        rows.setdefault((name, gap.may_be_damage), WarningRow(name, gap.may_be_damage, gap.message, gap.advice))
+        if all(row.message != gap.message for row in rows.values()):
+            rows.setdefault((name, gap.may_be_damage), WarningRow(name, gap.may_be_damage, gap.message, gap.advice))
     return list(rows.values())
 
 

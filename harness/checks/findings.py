@@ -193,13 +193,10 @@ def report_obligations(obligations: Sequence[Obligation]) -> Findings:
 
 def _derive_findings(obligation: Obligation) -> Findings:
     problem = obligation.problem
-    if obligation.is_blocked:
-        untried = report_untried(f"the audit could not decide the obligation `{obligation.topic}`")
-        return untried + _derive_warning(obligation) if obligation.outcome == FAILED else untried
-    if obligation.outcome == MET or (obligation.outcome == NOT_TRIED and not problem):
+    if obligation.outcome == MET:
         return Findings()
     if obligation.outcome == NOT_TRIED or obligation.if_failed == "warning":
-        return _derive_warning(obligation)
+        return _derive_untried(obligation) + _derive_warning(obligation)
     if obligation.if_failed == "unknown":
         gap = Gap(Effect.RUN_UNKNOWN, RECOVERY, problem, obligation.advice)
         return Findings(lag=Lag(problem, is_certain=False, shows_in_history=False), gaps=(gap,))
@@ -211,10 +208,20 @@ def _derive_findings(obligation: Obligation) -> Findings:
     return Findings(failures=(FailedAudit(problem, obligation.rule, obligation.advice, obligation.evidence),))
 
 
+def _derive_untried(obligation: Obligation) -> Findings:
+    """If the run is invalid, its failure may also be why the cluster has not let the audit try the obligation."""
+    is_prevented = obligation.outcome == NOT_TRIED and obligation.evidence is not None
+    if not (obligation.is_blocked or is_prevented):
+        return Findings()
+    return report_untried(f"the failure has blocked the audit's obligation `{obligation.topic}`")
+
+
 def _derive_warning(obligation: Obligation) -> Findings:
     """An obligation has evidence if the cluster has refused something. Otherwise the audit has only left it out."""
+    if not obligation.problem:
+        return Findings()
     evidence = obligation.evidence
-    subject = f"{obligation.topic} {obligation.outcome}"
+    subject = f"{obligation.topic} {obligation.outcome} {obligation.variant}".strip()
     message = obligation.problem + describe_evidence(evidence)
     if evidence is None:
         return report_unconfirmed(subject, message, obligation.advice)

@@ -65,6 +65,7 @@ class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     - `if_failed` is what a failure does to the run. An obligation that was not tried causes a warning.
     - `problem` says why the obligation was not met, unless another failure is the reason. `advice` says what to do.
     - `rule` goes into the signature of a failure, and must never change.
+    - `variant` sets a warning apart from the other warnings of its topic, and goes into its name.
     - `unserved` has the keys on which `EVERY_KEY` has failed.
     - `is_blocked` says that another failure of the run has kept the obligation from being tried, or from being decided.
     """
@@ -80,6 +81,7 @@ class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rule: str = ""
     evidence: Evidence | None = None
     unserved: Sequence[Key] = ()
+    variant: str = ""
     is_blocked: bool = False
 
 

@@ -96,6 +96,8 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether a custom fault that had worked, and whose last call failed, is called again in the healed cluster."""
     steers_by_wrong_clocks: bool = False
     """Whether the checks that end a wait or a run early consult the ledger about clocks, as the final check does."""
+    separates_former_keys: bool = False
+    """Whether the keys that a node has served before are an obligation apart from the other keys that it refuses."""
 
 
 _FIRST = Behaviour()
@@ -149,7 +151,13 @@ _NINTH = replace(
     updates_whole_sample=True,
     times_updates_from_heal=True,
 )
-_TENTH = replace(_NINTH, continues_after_failure=True, repeats_failed_faults=True, steers_by_wrong_clocks=True)
+_TENTH = replace(
+    _NINTH,
+    continues_after_failure=True,
+    repeats_failed_faults=True,
+    steers_by_wrong_clocks=True,
+    separates_former_keys=True,
+)
 
 BEHAVIOURS: Mapping[int, Behaviour] = dict(
     enumerate([_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH], start=1)

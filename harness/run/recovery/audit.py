@@ -115,7 +115,7 @@ class _Audit:
         done = served | replicas.left_out  # the time for the keys that were left out is over
         await replicas.read_through_every_node([key for key in replicas.keys if key not in done])
         await self._repeat_refused_and_lagging_reads(replicas)
-        if (self._continues or not of_adapter.failures) and self._may_go_on and not subject.spares_old_keys:
+        if (self._continues or not of_adapter.failures) and self._may_continue and not subject.spares_old_keys:
             await self._update_old_keys(replicas)
         if self._findings.lag is None:
             await self._wait_for_own_updates(replicas)
@@ -133,7 +133,7 @@ class _Audit:
         return self._subject.test.behaviour.continues_after_failure
 
     @property
-    def _may_go_on(self) -> bool:
+    def _may_continue(self) -> bool:
         """Whether the next obligations are due. An update would destroy the evidence of a replica that lags."""
         findings = self._findings
         return findings.lag is None and (self._continues or not findings.failures)
@@ -180,7 +180,7 @@ class _Audit:
         timed_reads = TimedReads(self._probes, self._attempt, self._events_before)
         further = partial(self._list_updates_while_waiting, timed_reads)
         self._outcomes += await meet_around(self._subject, self._attempt, obligations, timed_reads.read_sample, further)
-        if not self._may_go_on or timed_reads.has_time_for_all_keys:
+        if not self._may_continue or timed_reads.has_time_for_all_keys:
             return
         self._late_reads = await timed_reads.find_unmet()
         has_failed = self._late_reads is not None and self._late_reads.outcome == FAILED
@@ -218,7 +218,7 @@ class _Audit:
 
     async def _repeat_refused_and_lagging_reads(self, replicas: ReplicaReads) -> None:
         clock = self._attempt.clock
-        if self._may_go_on:
+        if self._may_continue:
             await self._meet(reads.list_refused_reads(self._subject, replicas, self._nodes, replicas.keys))
         untouched = [key for key in replicas.keys if key not in self._probes.updated_keys or key is None]
         deadline_s = clock.find_catch_up_deadline_s(self._subject.clients.now_s())
@@ -254,12 +254,12 @@ class _Audit:
             updated: list[Key] = operations.list_keys()
             read_back = await meet(subject, attempt, [reads.EveryKey(subject, attempt, operations)])
             self._outcomes += [outcome for outcome in read_back if outcome.outcome != MET]
-            if self._may_go_on and not subject.is_eventual:
+            if self._may_continue and not subject.is_eventual:
                 await operations.catch_up(attempt.clock.timeout_s, attempt.exit_count)
         await replicas.read_through_every_node(updated)
-        if self._may_go_on:
+        if self._may_continue:
             await self._meet(reads.list_refused_reads(subject, replicas, self._list_unblamed_nodes(), updated))
-        if self._may_go_on:
+        if self._may_continue:
             self._outcomes += await wait_for_last_updates(
                 subject, attempt, replicas, subject.recorder.peek(first_index)
             )
@@ -269,7 +269,7 @@ class _Audit:
         if not self._attempt.failures:
             return [LATE_UPDATES]
         has_timed_sample = self._workload.read_kind is not None and self._probes.has_created_key
-        return [] if has_timed_sample else [replace(LATE_UPDATES, is_blocked=True)]
+        return [] if has_timed_sample else [Obligation(topic=OLD_KEY, outcome=NOT_TRIED, is_blocked=True)]
 
     def _find_old_keys(self) -> set[Key]:
         subject = self._subject
@@ -287,7 +287,7 @@ class _Audit:
         if convergence.may_overwrite(subject, replicas):
             return True
         await self._wait_for_own_updates(replicas)  # the first probes may be all that is still on its way
-        if not self._may_go_on:
+        if not self._may_continue:
             return False
         if subject.test.behaviour.waits_before_sample and not convergence.may_overwrite(subject, replicas):
             # That wait does not notice a delete that no node shows yet.

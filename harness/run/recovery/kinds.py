@@ -334,7 +334,7 @@ class _AtExcusedNode(_AtDoubtfulNode):
 
     def _describe_failure(self, failure: Obligation) -> Obligation:
         problem = f"{self._kind} no longer succeeds at {self._place}, which did not have to recover"
-        return replace(failure, problem=problem, if_failed="warning")
+        return replace(failure, problem=problem, if_failed="warning", variant="when excused")
 
 
 class _AtUnprovedNode(_AtDoubtfulNode):

@@ -194,9 +194,12 @@ def list_refused_reads(
         others = list(filterfalse(set(owed).__contains__, errors))
         unusual = [key for key in others if not proofs.is_usual(errors[key])]
         served = [key for key in others if proofs.has_served_key(node, key)]
-        if (unusual or served) and node in replicas.serving_nodes:
-            suspicious = list(dict.fromkeys([*unusual, *served]))
-            expected.append(_ExpectedReads(subject, replicas, node, suspicious, is_patient=bool(unusual)))
+        groups = [list(dict.fromkeys([*unusual, *served]))]
+        if subject.test.behaviour.separates_former_keys:
+            # An obligation ends at its first refused key, and a baseline may accept the keys that were never served.
+            groups = [served, list(filterfalse(set(served).__contains__, unusual))]
+        for group in filter(None, groups if node in replicas.serving_nodes else ()):
+            expected.append(_ExpectedReads(subject, replicas, node, group, is_patient=bool({*group} & {*unusual})))
     return [*list_owed_reads(subject, replicas, nodes, keys), *expected]
 
 
@@ -271,7 +274,8 @@ class _ExpectedReads(_RefusedReads):
     def _describe_failure(self, failure: Obligation) -> Obligation:
         name = name_key(self._subject, self._keys[0])
         problem = f"{self._node} did not read {name}, which is damage unless the key belongs to other nodes"
-        return replace(failure, problem=problem, if_failed="warning")
+        was_served = self._subject.successes.proofs.has_served_key(self._node, self._keys[0])
+        return replace(failure, problem=problem, if_failed="warning", variant="on former keys" if was_served else "")
 
 
 def summarize_reads(subject: Subject, replicas: ReplicaReads, nodes: Sequence[Node]) -> list[Obligation]:

@@ -248,7 +248,7 @@ class _Retries:
             return skipped
         if not self._tries[obligation] and not has_time:
             untried = obligation.leave_untried("there was no time to update the whole sample of old keys")
-            return replace(untried, advice="raise --recovery-timeout")
+            return _block(obligation) if self._attempt.failures else replace(untried, advice="raise --recovery-timeout")
 
         is_delayed = self._is_delayed_by_failure(obligation)
         if not await self._try_alone(obligation):
