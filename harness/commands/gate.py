@@ -198,6 +198,7 @@ class GateRunner:
 
     def _write_baseline(self, rows: Sequence[Row]) -> None:
         """With `--write-baseline`, write a baseline that accepts what `rows` have, and print its new entries."""
+        from splitbrain.checkers.history.display import pluralize
         from splitbrain.harness.campaign.gate.baseline import write_baseline
 
         if (path := self._options.write_baseline) is not None:
@@ -205,7 +206,8 @@ class GateRunner:
             for entry in (*accepted.failures, *accepted.warnings):
                 if entry not in (*self.accepted.failures, *self.accepted.warnings):
                     self._terminal.say(f"now accepted: {entry}")
-            warnings = f" and {len(accepted.warnings)} of warning" if accepted.warnings else ""
+            count = len(accepted.warnings)
+            warnings = f" and {count} {pluralize('kind', count)} of warning" if count else ""
             self._terminal.say(f"wrote {path}, which accepts {len(accepted.failures)} kinds of failure{warnings}")
 
     def _write_reports(self, result: GateResult) -> None:

@@ -114,13 +114,17 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
         return f"{self.signature} in {self.scope}" if self.scope else str(self.signature)
 
 
-class AcceptedWarning(msgspec.Struct, frozen=True):
+class AcceptedWarning(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A standing warning. An entry for a note about coverage never accepts a warning that may mean damage."""
 
     name: str
     may_be_damage: bool
     scope: Scope
     note: str = ""
+
+    def accepts(self, row: Row, warning: WarningRow) -> bool:
+        is_covered = self.name == warning.name and (self.may_be_damage or not warning.may_be_damage)
+        return is_covered and self.scope.includes(row.cell, row.spellings)
 
     def __str__(self) -> str:
         return f"the {'warning' if self.may_be_damage else 'note'} `{self.name}` in {self.scope}"
@@ -185,9 +189,14 @@ class Baseline(msgspec.Struct, frozen=True):
 
     def accepts_warning(self, row: Row, warning: WarningRow) -> bool:
         """Return whether any entry accepts this warning of the run."""
-        alike = (each for each in self.warnings if each.name == warning.name)
-        covering = (each for each in alike if each.may_be_damage or not warning.may_be_damage)
-        return any(entry.scope.includes(row.cell, row.spellings) for entry in covering)
+        return any(entry.accepts(row, warning) for entry in self.warnings)
+
+    def find_unused_warnings(self, rows: Sequence[Row]) -> list[AcceptedWarning]:
+        """Do what `find_unused` does for the warnings that may mean damage. An outdated note hides no damage."""
+        distinct = {(row.cell, row.spellings) for row in rows}
+        tested = [each for each in self.warnings if any(each.scope.includes(*test) for test in distinct)]
+        damage = [(row, warning) for row in rows for warning in row.list_warnings() if warning.may_be_damage]
+        return [each for each in tested if each.may_be_damage and not any(each.accepts(*pair) for pair in damage)]
 
     def find_unused(self, rows: Sequence[Row]) -> list[AcceptedFailure]:
         """Return the entries that match no failure in `rows`, except entries whose scope was not tested."""

@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.campaign.coverage import measure_coverage
-from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, AcceptedFailure, Baseline
+from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, AcceptedFailure, AcceptedWarning, Baseline
 from splitbrain.harness.campaign.gate.failures import FailureGroup, ListedFailure, group_failures, list_failures
 from splitbrain.harness.campaign.gate.legacy import count_required_faults
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
@@ -56,7 +56,8 @@ class GateDecision(msgspec.Struct, frozen=True, kw_only=True):
 
     `versions` counts runs by version, for each tested system and for splitbrain. `unused` lists the baseline entries
     that matched no run, and `gone` lists their signatures. `notices` do not affect the verdict, and `warnings` do
-    so only with `Gate.fail_on_warnings`.
+    so only with `Gate.fail_on_warnings`. `unchecked_runs` counts the runs with accepted failures that were not fully
+    checked.
     """
 
     verdict: Verdict
@@ -76,6 +77,8 @@ class GateDecision(msgspec.Struct, frozen=True, kw_only=True):
     unused: Sequence[AcceptedFailure] = ()
     notices: Sequence[str] = ()
     warnings: Sequence[WarningGroup] = ()
+    unused_warnings: Sequence[AcceptedWarning] = ()
+    unchecked_runs: int = 0
 
     @property
     def passed(self) -> bool:
@@ -122,6 +125,7 @@ def evaluate_gate(
         *_check_versions(versions),
         *_check_cells(conclusive, planned.cells if planned else [row.cell for row in counted]),
         _check_failures(failures, len(known), trials),
+        *_check_evidence(conclusive, partial),
         *_check_warnings(warnings, gate),
         *_check_lost_violations(counted),
         *_check_rate(new_failures, trials, bound, gate),
@@ -147,6 +151,8 @@ def evaluate_gate(
         unused=unused,
         notices=[_describe_partial_runs(partial)] if partial else [],
         warnings=warnings,
+        unused_warnings=baseline.find_unused_warnings(counted),
+        unchecked_runs=len(partial),
     )
 
 
@@ -243,10 +249,25 @@ def _check_failures(failures: Sequence[FailureGroup], known_runs: int, trials: i
         more = f" and {len(new) - 5} more kinds" if len(new) > 5 else ""
         return Finding("failures", Verdict.INVALID, f"{groups}{more}" + (f"; also {accepted}" if accepted else ""))
     if trials == 0:
-        advice = "fix such a failure, or add runs without the fault that causes it"
-        reason = f"no run rules out a new failure; {accepted}; {advice}" if accepted else "no run was conclusive"
+        reason = f"no run rules out a new failure; {accepted}" if accepted else "no run was conclusive"
         return Finding("failures", Verdict.UNKNOWN, reason)
     return Finding("failures", Verdict.VALID, f"no new failure; {accepted}" if accepted else "no failure")
+
+
+def _check_evidence(conclusive: Sequence[Row], partial: Sequence[Row]) -> list[Finding]:
+    """Return an unknown finding if the accepted failures have kept all runs of a cell from being fully checked.
+
+    The other cells have other faults or nodes, so they do not make up for it. Only current runs say what is unchecked.
+    """
+    unchecked = {row.run: row for row in partial if row.unchecked}
+    checked = {row.cell for row in conclusive if row.run not in unchecked}
+    examples = {row.cell: row for row in unchecked.values() if row.cell not in checked}
+    if not examples:
+        return []
+    first, *others = examples.values()
+    cells = f"{first.cell}" + (f" and {len(others)} more" if others else "")
+    advice = "fix the accepted failure, or leave its cause out of the plan"
+    return [Finding("evidence", Verdict.UNKNOWN, f"no run of {cells} was fully checked: {first.unchecked}; {advice}")]
 
 
 def _check_warnings(warnings: Sequence[WarningGroup], gate: Gate) -> list[Finding]:

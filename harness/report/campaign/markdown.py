@@ -9,7 +9,12 @@ from splitbrain.harness.campaign.gate.compare import CellSlowdown, Comparison
 from splitbrain.harness.campaign.gate.decision import GateDecision
 from splitbrain.harness.campaign.gate.failures import FailureGroup, ListedFailure, list_failures
 from splitbrain.harness.campaign.warnings import WarningGroup
-from splitbrain.harness.report.campaign.text import describe_conditions, describe_damage, describe_tested, list_findings
+from splitbrain.harness.report.campaign.text import (
+    describe_conditions,
+    describe_reservations,
+    describe_tested,
+    list_findings,
+)
 from splitbrain.harness.report.campaign.warnings import build_warning_tables, describe_other_warnings
 from splitbrain.harness.safety.escape import markdown as escape
 from splitbrain.harness.safety.escape import terminal
@@ -26,7 +31,7 @@ def render_gate_report(
     status = "passed" if decision.passed else "not passed"
     counts = ", ".join(f"{count} {kind}" for kind, count in decision.counts.items())
     lines = [f"# {escape(name)}: gate {status} ({decision.verdict})", "", escape(describe_tested(decision)), ""]
-    lines += [f"{escape(decision.headline + describe_damage(decision))}.", "", f"Runs: {counts}.", ""]
+    lines += [f"{escape(decision.headline + describe_reservations(decision))}.", "", f"Runs: {counts}.", ""]
     if decision.failures:
         lines += render_section("Failures", render_failure_table(decision.failures))
     for number, failure in enumerate(decision.listed_failures, 1):
@@ -40,6 +45,9 @@ def render_gate_report(
     if artefact and decision.failures:
         lines += [f"The artefact {escape(artefact)} has an image of each, and the pages of all runs.", ""]
     lines += render_warnings(decision.warnings)
+    lines += [
+        line for entry in decision.unused_warnings for line in (escape(f"Accepted, but did not occur: {entry}."), "")
+    ]
     lines += render_section("Checks", render_table(["check", "verdict", "reason"], list_findings(decision)))
     return "\n".join(lines)
 

@@ -129,10 +129,10 @@ def _render_warnings(table: Table, url_for: Link) -> str:
     """Render a table of warnings. A cell after the advice names a run, and links to its page."""
     rows = [
         [
-            *map(escape_html, (count, message, advice)),
+            *map(escape_html, (count, name, message, advice)),
             *(f'<a href="{escape_html(url_for(run))}">{escape_html(run.rpartition("/")[2])}</a>' for run in runs),
         ]
-        for count, message, advice, *runs in table.rows
+        for count, name, message, advice, *runs in table.rows
     ]
     return render_section(table.title, render_table(table.columns, rows))
 

@@ -74,7 +74,7 @@ def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence
             *(f"    {line}" for line in shrunk.get(failure.example.run, ()) if not failure.known),
         )
     ]
-    unused = [f"accepted, but did not occur: {entry}" for entry in decision.unused]
+    unused = [f"accepted, but did not occur: {entry}" for entry in (*decision.unused, *decision.unused_warnings)]
     width = max(len(finding.check) for finding in decision.findings)
     findings = [f"{check:<{width}}  {verdict}: {reason}" for check, verdict, reason in list_findings(decision)]
     status = "passed" if decision.passed else f"not passed ({decision.verdict})"
@@ -82,15 +82,17 @@ def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence
     known_note = f"; {known} known failures" if known else ""
     unmet = [finding.check for finding in decision.findings if finding.verdict is not Verdict.VALID]
     unmet_note = f"; not met: {', '.join(unmet)}" if unmet else ""
-    last = f"gate {status}: {name}: {decision.headline}{known_note}{describe_damage(decision)}{unmet_note}"
+    last = f"gate {status}: {name}: {decision.headline}{known_note}{describe_reservations(decision)}{unmet_note}"
     warnings = render_warning_lines(decision.warnings)
     return list(map(terminal, [describe_tested(decision), *failures, *unused, *warnings, *findings, last]))
 
 
-def describe_damage(decision: GateDecision) -> str:
-    """Return a clause for the headline if new warnings may mean damage, since many read no other line."""
-    count = sum(group.may_be_damage and not group.known for group in decision.warnings)
-    return f"; {count} new {pluralize('warning', count)} may mean damage" if count else ""
+def describe_reservations(decision: GateDecision) -> str:
+    """Return clauses for the headline on unchecked runs and on possible damage, since many read no other line."""
+    clauses = f"; {decision.unchecked_runs} not fully checked" if decision.unchecked_runs else ""
+    if count := sum(group.may_be_damage and not group.known for group in decision.warnings):
+        clauses += f"; {count} new {pluralize('warning', count)} may mean damage"
+    return clauses
 
 
 def list_findings(decision: GateDecision) -> list[tuple[str, str, str]]:

@@ -27,7 +27,7 @@ class ListedWarning(NamedTuple):
 
     @property
     def title(self) -> str:
-        return f"{self.group.count} x {self.label}: {self.message}"
+        return f"{self.group.count} x {self.label} ({short(self.group.name)}): {self.message}"
 
     @property
     def details(self) -> list[str]:
@@ -71,11 +71,11 @@ def build_warning_tables(groups: Sequence[WarningGroup]) -> list[Table]:
     notes = []
     for group, message, advice in list_new_warnings(groups):
         if group.may_be_damage:
-            damage.append((str(group.count), message, advice, group.run))
+            damage.append((str(group.count), short(group.name), message, advice, group.run))
         else:
-            notes.append((str(group.count), message, advice))
+            notes.append((str(group.count), short(group.name), message, advice))
     tables = [
-        Table("Warnings that may mean damage", ("runs", "warning", "what to do", "first run"), damage),
-        Table("Notes on what was not tested", ("runs", "note", "what to do"), notes),
+        Table("Warnings that may mean damage", ("runs", "name", "warning", "what to do", "first run"), damage),
+        Table("Notes on what was not tested", ("runs", "name", "note", "what to do"), notes),
     ]
     return [table for table in tables if table.rows]

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.campaign.gate.baseline import write_baseline
 from splitbrain.harness.campaign.gate.decision import PlannedRuns, evaluate_gate
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
 from splitbrain.harness.campaign.plan.thresholds import parse_threshold
@@ -231,3 +232,16 @@ def test_what_is_no_threshold_says_what_would_be(text):
 def test_bad_beats_not_shown(rows):
     decision = evaluate_gate([rows("invalid"), *rows.many(9, "unknown")], Gate(max_rate=0.001))
     assert decision.verdict is Verdict.INVALID
+
+
+def test_a_cell_needs_a_fully_checked_run_of_its_own(rows, tmp_path):
+    other_cell = msgspec.structs.replace(CELL, nemesis="pause")
+    unchecked = rows("invalid", legacy_signatures=(STALE,), unchecked="n2 stayed down")
+    accepted = write_baseline(tmp_path / "known.json", [unchecked])
+    decision = evaluate_gate([unchecked, rows(cell=other_cell, faults={"pause": 1})], Gate(), accepted)
+    assert [one.check for one in decision.findings if one.verdict is not Verdict.VALID] == ["evidence"]
+    assert decision.verdict is Verdict.UNKNOWN
+
+    decision = evaluate_gate([unchecked, rows()], Gate(), accepted)
+    assert decision.passed
+    assert decision.unchecked_runs == 1

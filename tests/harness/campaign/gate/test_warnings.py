@@ -67,6 +67,12 @@ def test_a_warning_is_accepted_only_in_its_scope(rows, night, accept):
     assert list_groups(decision) == [(DAMAGE.name, 1, False)]
 
 
+def test_an_accepted_warning_of_damage_is_pointed_out_once_it_no_longer_occurs(rows, night, accept):
+    assert not evaluate_gate(night, Gate(), accept(night)).unused_warnings
+    assert not evaluate_gate([rows(cell=OTHER_CELL)], Gate(), accept(night)).unused_warnings
+    assert [entry.name for entry in evaluate_gate([rows()], Gate(), accept(night)).unused_warnings] == [DAMAGE.name]
+
+
 def test_rewriting_a_baseline_keeps_its_warnings_with_their_notes(night, accept, tmp_path):
     first = accept(night[:4])
     noted = msgspec.structs.replace(first, warnings=[msgspec.structs.replace(first.warnings[0], note="elections")])
