@@ -66,7 +66,7 @@ def check_eventually(history: History, model: Model, budget: Budget) -> Result:
     """Check a run for eventual consistency. Only its `final-read` operations have waited for convergence."""
     if any(op.f == FINAL_READ for op in history.columns.examples):
         return check(history, model, budget=budget, consistency=EVENTUAL)
-    # The other reads may still have returned something that nobody wrote.
+    # The other reads may still have returned something that no client wrote.
     result = check(normalize_history(history, model), eventual(model, requires_marks=True), budget=budget)
     if result.verdict is Verdict.INVALID:
         return result

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from splitbrain.checkers.history.operation import Operation
 
 _CACHE_NS = 1e9
-"""How long a node may go on using a time that it has read. Many servers read their clock only once per tick."""
+"""How long a node may keep using a time that it has read. Many servers read their clock only once per tick."""
 
 
 class WrongClock(NamedTuple):
@@ -58,7 +58,8 @@ def explain_reordering(clocks: Sequence[WrongClock], earlier: Operation, later: 
 
     The list is empty if the clocks are not wrong enough for that. Both operations must have returned. O(clocks).
     """
-    written_ns, called_ns, returned_ns = earlier.return_time, later.call_time, later.return_time
+    written_ns = earlier.return_time
+    called_ns, returned_ns = later.call_time, later.return_time
     if written_ns is None or called_ns is None or returned_ns is None:
         return list(clocks)  # a history without times cannot rule out any clock
 

@@ -30,7 +30,7 @@ _CheckRead = Callable[[Operation], Contradiction | None]
 
 
 def find_set_violations(history: History, model: Model) -> Iterator[Finding | Caveat]:
-    """Yield a finding for each set whose final reads may be incomplete, or that showed what nobody added."""
+    """Yield a finding for each set whose final reads may be incomplete, or that showed what no client added."""
     if any(op.f == "remove" for op in history.columns.examples):
         yield Caveat("an element that a process tried to remove could be absent")
     # Only the first violation is reported, so a dirty read must not come before a real loss.
@@ -45,7 +45,7 @@ def find_set_violations(history: History, model: Model) -> Iterator[Finding | Ca
 
 
 def find_counter_violations(history: History, model: Model) -> Iterator[Finding | Caveat]:
-    """Yield a finding for each counter whose final reads may be incomplete, or that showed what nobody added."""
+    """Yield a finding for each counter whose final reads may be incomplete, or that showed what no client added."""
     yield from check_final_reads(history, model, _find_counter_contradictions)
     yield from find_unwritten_totals(history, model)
 

@@ -1,4 +1,4 @@
-"""Reads of something that nobody wrote. A replica may lag behind its updates, but it cannot be ahead of them.
+"""Reads of something that no client wrote. A replica may lag behind its updates, but it cannot be ahead of them.
 
 So this holds for every read, final or not: its result comes from the initial value, and from updates that did not fail
 and were invoked before the read returned. Each function yields the first read of each key that breaks the rule.
@@ -23,7 +23,7 @@ MAX_LISTED_TOTALS = 256
 
 
 def find_unwritten_values(history: History, model: Model) -> Iterator[Contradiction]:
-    """Yield the reads of registers, and the failed `cas` operations, that saw a value which nobody had written."""
+    """Yield the reads of registers, and the failed `cas` operations, that saw a value which no client had written."""
     for part in history.by_key():
         written = {model.initial, None, UNSET}  # an absent key has no value, and a failed `cas` need not report one
         for op in _order_by_visibility(part, is_update):
@@ -55,7 +55,7 @@ def _get_new_value(update: Operation) -> object:
 
 
 def find_unwritten_elements(history: History, model: Model) -> Iterator[Contradiction]:
-    """Yield the reads of sets that have an element which nobody had added."""
+    """Yield the reads of sets that have an element which no client had added."""
     for part in history.by_key():
         added = set(as_elements(model.initial))
         for op in _order_by_visibility(part, _may_have_added):

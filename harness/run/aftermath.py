@@ -1,4 +1,4 @@
-"""Decide whether a run that has failed goes on with its closing steps.
+"""Decide whether a run that has failed continues with its closing steps.
 
 A baseline may accept the failure, so the run should look for further failures. It stops only if that is futile, if the
 user looks for just this failure, or if further operations could destroy the evidence.

@@ -94,7 +94,7 @@ def require_isolable(project: Project, nodes: Collection[str], jobs: Collection[
     for name, service in project.services.items():
         for risk in _find_risks(service):
             message = f"the service {name} {risk}, through which it could change what is outside the test"
-            _warn(project, message, "if the test can do without that, remove it in an override file")
+            _warn(project, message, "if the test does not need that, remove it in an override file")
 
     for name, service in project.services.items():
         problems = list(_find_problems(service))

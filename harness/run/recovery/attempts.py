@@ -62,7 +62,7 @@ class Attempt:
         self.first_index = len(subject.recorder)
 
     def leave_out(self, nodes: Collection[Node]) -> None:
-        """Let the remaining stages do without these nodes of an unhealthy cluster."""
+        """Let the remaining stages skip these nodes of an unhealthy cluster."""
         self.absent = {*self.absent, *nodes}
 
     @property
