@@ -322,15 +322,20 @@ class _Register:
     def _alternates(self, read: Operation) -> bool:
         """Return whether another value is read next and then this one again, with no fault since the read.
 
-        The reads then come from two copies, one of which is behind.
+        The reads then come from two copies, one of which is behind, unless a later update has restored the value.
         """
         value = value_after(read)
         last_fault = self._last_fault_before(return_time(read))
         other_return = NEVER
+        writes = self._writes_by_value[value]
+        next_write = bisect_right(writes, read.return_rank, key=_call_rank)
+        restored_rank = writes[next_write].call_rank if next_write < len(writes) else NEVER
         start = bisect_right(self.observations, read.return_rank, key=lambda later: later.operation.call_rank)
         for index in range(start, min(start + MAX_READS_COMPARED, len(self.observations))):
             later = self.observations[index]
             if self._last_fault_before(return_time(later.operation)) != last_fault:
+                break
+            if later.operation.return_rank > restored_rank:
                 break
             if later.value != value:
                 other_return = min(other_return, later.operation.return_rank)

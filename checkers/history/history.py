@@ -222,7 +222,10 @@ class KeySplit:
 
 
 def attach_wrong_clocks(history: History, clocks: Sequence[WrongClock] | None) -> History:
-    """Return a copy of the history that knows all periods in which a clock was wrong. None means that no ledger lists them."""
+    """Return a copy of the history that knows all periods in which a clock was wrong.
+
+    None means that no ledger lists them.
+    """
     faults = history.faults._replace(wrong_clocks=clocks)
     return History(history.operations, history.source, history.columns, history.note, faults)
 

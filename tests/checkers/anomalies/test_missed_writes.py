@@ -130,3 +130,13 @@ def test_a_register_that_ignores_more_writes_than_are_compared_loses_them():
         ops.append(Operation(f="write", value=value, call_time=10 * value, return_time=10 * value + 1))
         ops.append(Operation(f="read", result=0, call_time=10 * value + 5, return_time=10 * value + 6))
     assert find_rules(ops, "register") == {"lost write"}
+
+
+@pytest.mark.parametrize(("last_update", "expected"), [([("erase", None)], "lost write"), ([], "stale read")])
+def test_a_value_that_an_erase_restores_does_not_come_from_a_second_copy(last_update, expected):
+    steps = [("write", 1), ("read", None), ("read", None), ("write", 2), ("read", 2), *last_update, ("read", None)]
+    ops = [
+        Operation(f=f, call_time=time, return_time=time + 1, **{"result" if f == "read" else "value": value})
+        for time, (f, value) in zip([0, *range(HEAL_MS + 500, RESTART_MS, 100)], steps, strict=False)
+    ]
+    assert expected in find_rules(ops, "register")
