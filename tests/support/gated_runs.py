@@ -15,7 +15,7 @@ def read_row(run):
     return replace(read_run_row(run.directory.parent, run.directory), cell=CELL)
 
 
-def apply_gate(run, accepted):
+def apply_gate(run, accepted, **limits):
     """Return the gate's decision on the run, under a baseline that was written from the `accepted` run."""
     baseline = write_baseline(accepted.directory / "baseline.json", [read_row(accepted)])
-    return evaluate_gate([read_row(run)], Gate(), baseline)
+    return evaluate_gate([read_row(run)], Gate(**limits), baseline)

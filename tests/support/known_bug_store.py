@@ -16,7 +16,16 @@ from typing import ClassVar
 
 from ailing_server import Connection, RefusedError, encode
 
-KNOWN_BUGS = ["none", "n2-read-only", "n2-refuses-write", "n2-deaf", "n2-stays-down", "garbage-read", "unreadable-key"]
+KNOWN_BUGS = [
+    "none",
+    "n2-read-only",
+    "n2-refuses-write",
+    "n2-deaf",
+    "n2-stays-down",
+    "garbage-read",
+    "unreadable-key",
+    "n2-lacks-shard",  # from the start, so that it is only a warning
+]
 NEW_BUGS = [
     "none",
     "loses-one-key",  # in the middle of the old keys
@@ -24,6 +33,7 @@ NEW_BUGS = [
     "old-keys-read-only",
     "ignores-old-deletes",
     "n3-refuses-erase",
+    "n2-refuses-even-keys",
 ]
 
 
@@ -43,6 +53,8 @@ class Store:
     def call(self, via, f, key, *value):
         with self._lock:
             has_bugs = f != "start" and self._starts["n2"] > 1
+            if "n2-lacks-shard" in self._bugs and (via, f) == ("n2", "read") and key % 5 == 0:
+                raise RefusedError("not my shard")
             if has_bugs and self._refuses(via, f, key):
                 raise RefusedError("unavailable")
             if f == "read":
@@ -73,6 +85,7 @@ class Store:
             "unreadable-key": f == "read" and key in self._old_keys[-1:],
             "old-keys-read-only": f != "read" and key in self._old_keys,
             "n3-refuses-erase": via == "n3" and f == "erase",
+            "n2-refuses-even-keys": via == "n2" and f == "read" and key % 2 == 0,
         }
         return any(refusals.get(bug) for bug in self._bugs)
 

@@ -194,13 +194,29 @@ def list_refused_reads(
         others = list(filterfalse(set(owed).__contains__, errors))
         unusual = [key for key in others if not proofs.is_usual(errors[key])]
         served = [key for key in others if proofs.has_served_key(node, key)]
-        groups = [list(dict.fromkeys([*unusual, *served]))]
-        if subject.test.behaviour.separates_former_keys:
-            # An obligation ends at its first refused key, and a baseline may accept the keys that were never served.
-            groups = [served, list(filterfalse(set(served).__contains__, unusual))]
-        for group in filter(None, groups if node in replicas.serving_nodes else ()):
-            expected.append(_ExpectedReads(subject, replicas, node, group, is_patient=bool({*group} & {*unusual})))
+        if node in replicas.serving_nodes:
+            expected += [
+                _ExpectedReads(subject, replicas, node, group, is_patient=not set(unusual).isdisjoint(group))
+                for group in _group_refused_keys(subject, node, list(dict.fromkeys([*unusual, *served])))
+                if group
+            ]
     return [*list_owed_reads(subject, replicas, nodes, keys), *expected]
+
+
+def _group_refused_keys(subject: Subject, node: Node, keys: list[Key]) -> list[list[Key]]:
+    """Return the keys that the node has read before, and the other keys, as one group each.
+
+    An obligation ends at its first refused key, so a baseline that accepts one group would hide the other.
+    """
+    if not subject.test.behaviour.separates_former_keys:
+        return [keys]
+    former = _find_former_keys(subject, node)
+    return [[key for key in keys if key in former], [key for key in keys if key not in former]]
+
+
+def _find_former_keys(subject: Subject, node: Node) -> set[Key]:
+    """Return the keys that the node has read before."""
+    return set(subject.successes.proofs.list_served_keys(subject.audited.read_kind or "", node))
 
 
 def list_owed_reads(
@@ -274,7 +290,7 @@ class _ExpectedReads(_RefusedReads):
     def _describe_failure(self, failure: Obligation) -> Obligation:
         name = name_key(self._subject, self._keys[0])
         problem = f"{self._node} did not read {name}, which is damage unless the key belongs to other nodes"
-        was_served = self._subject.successes.proofs.has_served_key(self._node, self._keys[0])
+        was_served = self._keys[0] in _find_former_keys(self._subject, self._node)
         return replace(failure, problem=problem, if_failed="warning", variant="on former keys" if was_served else "")
 
 
