@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import msgspec
 import pytest
 from axe_playwright_python.sync_playwright import Axe
+from msgspec.structs import replace
 
 from splitbrain.harness.campaign.completeness import Completeness
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
@@ -40,7 +41,7 @@ def night_of(store: Path) -> CampaignHistory:
     found += [rows("invalid", cell=CELLS[2], seed=31, signature=HOSTILE), *rows.many(4, "invalid", cell=CELLS[0])]
     found += [rows("unknown", cell=CELLS[4]), rows("inconclusive", cell=CELLS[5]), rows("crash", cell=CELLS[3])]
     found += [rows(seed=900), rows(cell=CELLS[0], seed=5, seconds=77.0), rows("invalid", cell=CELLS[0], seed=5)]
-    found = [msgspec.structs.replace(row, run=f"night-12/{row.job}", campaign="night-12") for row in found]
+    found = [replace(row, run=f"night-12/{row.job}", campaign="night-12") for row in found]
     plan = load_plan(None, {"name": "night", "axes": {"env": ["sim"]}, "seeds": {"count": 20}})
     definition = Definition(campaign="night-12", plan=plan.model_dump(mode="json"), cells=CELLS, seeds=[], began=2000.0)
     counts = [{"valid": 118, "invalid": number % 4, "unknown": number % 3} for number in range(12)]
@@ -104,3 +105,12 @@ def test_a_browser_finds_nothing_wrong_with_it(browser: Browser, night: Campaign
 @pytest.mark.slow
 def test_a_run_is_found_by_its_cell_and_seed(night: CampaignHistory) -> None:
     assert f'aria-label="invalid: seed 31, {CELLS[2]}"' in render_campaign_page(night)
+
+
+def test_the_grid_counts_only_cells_with_runs(night: CampaignHistory) -> None:
+    """Of the four places in the grid, two were never planned, and one has no runs yet."""
+    cells = [CELLS[0], CELLS[3]]
+    definition = replace(night.completeness.definition, cells=cells)
+    completeness = replace(night.completeness, definition=definition, rows=Rows().many(3, cell=cells[0]))
+    page = render_campaign_page(night._replace(completeness=completeness))
+    assert re.findall(r"all (\d+) valid", page) == ["3"]
