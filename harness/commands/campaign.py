@@ -327,7 +327,7 @@ def _run_campaign(
     from splitbrain.harness.commands.console.progress import CampaignProgress
     from splitbrain.harness.report.campaign.files import write_campaign_reports
 
-    with campaign.hold_lock(), CampaignProgress(campaign.name) as progress:
+    with campaign.hold_lock(), CampaignProgress(campaign.name, wall_s=plan.budget.wall_s) as progress:
         build_shared_images({cell.system for cell in definition.cells if cell.env == "docker"}, progress.say)
         try:
             hook = FailureHook(campaign.store, on_failure)

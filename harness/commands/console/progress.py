@@ -20,7 +20,14 @@ _COLOURS = {Outcome.INVALID: "red", Outcome.CRASH: "red"}
 class CampaignProgress:
     """A context manager that shows the progress; a `harness.campaign.runner.ProgressListener`."""
 
-    def __init__(self, title: str, clock: Callable[[], float] = time.monotonic, console: Console | None = None) -> None:
+    def __init__(
+        self,
+        title: str,
+        clock: Callable[[], float] = time.monotonic,
+        console: Console | None = None,
+        wall_s: float | None = None,
+    ) -> None:
+        self._wall_s = wall_s
         self._console = console or output.console(stderr=True)
         self._title = title
         self._clock = clock
@@ -88,7 +95,10 @@ class CampaignProgress:
         seconds = self._clock() - self._start_time
         if not completed or seconds <= 0:
             return counts
-        left_s = (self._planned - self._resumed_count - completed) * seconds / completed
+        run_s = seconds / completed
+        left_s = (self._planned - self._resumed_count - completed) * run_s
+        if self._wall_s is not None:
+            left_s = min(left_s, max(self._wall_s - seconds, 0) + run_s)  # the last runs start within the budget
         return f"{counts}; {60 * completed / seconds:.0f} runs/min; {format_duration(left_s)} left"
 
 

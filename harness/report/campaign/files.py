@@ -78,8 +78,9 @@ def render_campaign_report(
     lines += render_warnings(group_warnings(rows))
     lines += render_changes(compare_campaigns(previous, rows))
     flaky, repeated = count_flaky(history)
-    share = f" ({100 * flaky / repeated:.1f} %)" if repeated else ""
-    lines += render_section("Flaky", [f"{flaky} of {repeated} repeated runs had a different verdict{share}."])
+    if repeated:
+        share = f"{100 * flaky / repeated:.1f} %"
+        lines += render_section("Flaky", [f"{flaky} of {repeated} repeated runs had a different verdict ({share})."])
     for table in build_point_tables(coverage):
         lines += render_section(escape(table.title), render_table(table.columns, table.rows))
     return "\n".join(lines)

@@ -24,10 +24,10 @@ class Clock:
 def watched():
     """A function: what is shown of a campaign of 100 runs whose rows end every few seconds."""
 
-    def watched(rows, every_s, terminal, before=()):
+    def watched(rows, every_s, terminal, before=(), wall_s=None):
         output, clock = io.StringIO(), Clock()
         console = Console(file=output, force_terminal=terminal, width=200, highlight=False)
-        with CampaignProgress("night", clock, console) as progress:
+        with CampaignProgress("night", clock, console, wall_s) as progress:
             progress.campaign_started(100, before)
             for row in rows:
                 clock.seconds += every_s
@@ -40,6 +40,11 @@ def watched():
 def test_where_there_is_no_terminal_there_is_a_plain_line_now_and_then(watched, rows):
     lines = watched(rows.many(7), 3.0, terminal=False).splitlines()
     assert lines == ["night: 100 runs", "4 of 100: 4 valid; 20 runs/min; 5 min left"]
+
+
+@pytest.mark.parametrize(("wall_s", "left"), [(60, "51 s"), (5, "3 s"), (3600, "5 min")])
+def test_the_time_left_ends_with_the_budget(watched, rows, wall_s, left):
+    assert watched(rows.many(4), 3.0, terminal=False, wall_s=wall_s).endswith(f" {left} left\n")
 
 
 def test_a_failure_is_a_line_at_once(watched, rows):
