@@ -206,9 +206,11 @@ class GateRunner:
             for entry in (*accepted.failures, *accepted.warnings):
                 if entry not in (*self.accepted.failures, *self.accepted.warnings):
                     self._terminal.say(f"now accepted: {entry}")
-            count = len(accepted.warnings)
-            warnings = f" and {count} {pluralize('kind', count)} of warning" if count else ""
-            self._terminal.say(f"wrote {path}, which accepts {len(accepted.failures)} kinds of failure{warnings}")
+            failures, warnings = len(accepted.failures), len(accepted.warnings)
+            kinds = f"{failures} {pluralize('kind', failures)} of failure"
+            if warnings:
+                kinds += f" and {warnings} {pluralize('kind', warnings)} of warning"
+            self._terminal.say(f"wrote {path}, which accepts {kinds}")
 
     def _write_reports(self, result: GateResult) -> None:
         """Write the reports of `--report` to `--to`, or else to the campaign's directory. Raises `UsageError`."""

@@ -79,7 +79,7 @@ def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence
     findings = [f"{check:<{width}}  {verdict}: {reason}" for check, verdict, reason in list_findings(decision)]
     status = "passed" if decision.passed else f"not passed ({decision.verdict})"
     known = decision.counts["invalid"] - decision.new_failures
-    known_note = f"; {known} known failures" if known else ""
+    known_note = f"; {known} known {pluralize('failure', known)}" if known else ""
     unmet = [finding.check for finding in decision.findings if finding.verdict is not Verdict.VALID]
     unmet_note = f"; not met: {', '.join(unmet)}" if unmet else ""
     last = f"gate {status}: {name}: {decision.headline}{known_note}{describe_reservations(decision)}{unmet_note}"

@@ -107,7 +107,7 @@ class Probes:
         self.has_ignored_delete = False
         """Whether a key has still held data when it was read after a probe's delete."""
         self.blamed_nodes: set[Node] = set()
-        """The replicas that have failed an obligation of their own."""
+        """The replicas that have failed an obligation that names only them."""
         self.refused_reads: dict[tuple[Node, Key], RefusedRead] = {}
         """The reads before an update that a node has refused, and not served since."""
         self._workload = workload

@@ -1,6 +1,6 @@
 """Excuse the failure of an operator's action in the background, if another fault can have reached the action.
 
-The player only knows that some fault was active, and records the failure as `interrupted` so that the round can go on.
+The player only knows that some fault was active, and records the failure as `interrupted` so that the round continues.
 Unless this module then writes an excuse, the check `nemesis` takes the action for a fault that could not be applied.
 
 A fault can have reached an action if the two overlap in time, and if any of these holds:
