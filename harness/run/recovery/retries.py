@@ -177,13 +177,14 @@ class _Retries:
     async def run_around(
         self, work: Callable[[float], Awaitable[None]], list_further: Callable[[], Sequence[OpenObligation]]
     ) -> list[Obligation]:
-        halfway_s = self._clients.now_s() + self._clock.remaining_s / 2
+        work_begins_s = self._clients.now_s() + self._clock.remaining_s / 2
+        if self._behaviour.continues_after_failure:
+            # Under a short timeout, the reserve below would take all of the second half.
+            work_begins_s = min(work_begins_s, self._clock.deadline_s - 2 * self._operation_timeout_s)
         await self._try_at_once(self._obligations)
-        await self._retry_until_deadline(halfway_s)
+        await self._retry_until_deadline(work_begins_s)
         # The work's last operation must not delay the last tries.
         reserve_s = self._operation_timeout_s if self._list_retried() else 0
-        if self._behaviour.continues_after_failure:
-            reserve_s = min(reserve_s, self._clock.remaining_s / 2)  # or a short timeout would leave the work no time
         await work(self._clock.deadline_s - reserve_s)
         if self._list_retried() and (further := list_further()):
             self._obligations += further
