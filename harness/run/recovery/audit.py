@@ -363,10 +363,8 @@ def _report_overload(throttle: Throttle, attempt: Attempt) -> Findings:
         return Findings()
     nodes = sorted(throttle.overloaded_nodes)
     problem = f"{', '.join(nodes)} timed out under the audit's load and got more time, which may hide a late recovery"
-    advice = "raise --operation-timeout"
-    return report_obligations(
-        [Obligation(topic=READS, outcome=NOT_TRIED, nodes=tuple(nodes), problem=problem, advice=advice)]
-    )
+    untried = Obligation(topic=READS, outcome=NOT_TRIED, nodes=tuple(nodes), problem=problem, variant="at full speed")
+    return report_obligations([replace(untried, advice="raise --operation-timeout")])
 
 
 def _list_nodes_without_clients(subject: Subject) -> list[Obligation]:

@@ -314,6 +314,12 @@ def test_an_overload_does_not_excuse_a_defect(run_store, defect):
 
 
 @pytest.mark.slow
+def test_a_baseline_can_tell_an_overload_from_a_lack_of_time(run_store):
+    names = {warning.name for warning in run_store("register/any/queued").run.results.warning_details}
+    assert {"audit: reads not tried", "audit: reads not tried at full speed"} <= names
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     [
