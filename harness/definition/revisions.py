@@ -98,6 +98,8 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether the checks that end a wait or a run early consult the ledger about clocks, as the final check does."""
     separates_former_keys: bool = False
     """Whether the keys that a node has served before are an obligation apart from the other keys that it refuses."""
+    repeats_own_sizes: bool = False
+    """Whether old keys are also given the largest values that they themselves have accepted before."""
 
 
 _FIRST = Behaviour()
@@ -157,6 +159,7 @@ _TENTH = replace(
     repeats_failed_faults=True,
     steers_by_wrong_clocks=True,
     separates_former_keys=True,
+    repeats_own_sizes=True,
 )
 
 BEHAVIOURS: Mapping[int, Behaviour] = dict(

@@ -77,7 +77,15 @@ def list_sizes_of_old_keys(probes: Probes, updates: Sequence[LargeUpdate], keys:
     """Return the obligations that one of these old `keys` accepts each size, which a new key has accepted already."""
     if not updates or not keys:
         return []
-    candidates = _select_unchanged(probes.subject, keys) or keys
+    subject = probes.subject
+    candidates = _select_unchanged(subject, keys) or keys
+    if subject.test.behaviour.repeats_own_sizes:
+        # Only a key's refusal of its own value is a failure, and the largest values may all be on newer keys.
+        own_keys = set(candidates)
+        own = subject.audited.list_largest_updates(
+            [each for each in subject.keys.list_events() if each.key in own_keys]
+        )
+        updates = list(dict.fromkeys([*own, *updates]))
     return [_OfSizeOnOldKey(probes, update, candidates) for update in updates]
 
 

@@ -161,6 +161,11 @@ def draw_pairs_of_defects(draw):
         ("scan/declared-quota/dead-replica fault=pause moment_s=2.0 work_s=3 concurrency=9 seed=74", "deletes-ignored"),
         # A key whose delete was ignored can be written again, which looks like a quota.
         ("register/followers-hang+partial/deletes-ignored moment_s=0.0 work_s=3 concurrency=12 seed=70", "no-new-keys"),
+        (
+            "register/idle-timeout+size-limit/old-ignored fault=restart moment_s=2.0 work_s=3 rate=120 concurrency=12"
+            " seed=81 has_one_error=False",
+            "old-large-refused",
+        ),
     ],
 )
 def test_an_accepted_failure_hides_no_other_in_a_sample(tmp_path, name, flaw):
