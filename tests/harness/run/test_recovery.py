@@ -158,7 +158,7 @@ def test_the_keys_of_the_last_rounds_audit_do_not_displace_old_keys_from_the_sam
     assert old <= updated
 
 
-@pytest.mark.parametrize("workload", sweep(["register", "cas-register"], few=1))
+@pytest.mark.parametrize("workload", sweep(["register", "cas-register", "eventual-register"], few=1))
 def test_old_keys_must_accept_each_size_although_new_keys_do(run_store, workload):
     failure = find_failure(run_store(f"{workload}/any/old-large-refused"), SIZE)
     assert failure.evidence.key is not None
@@ -167,7 +167,7 @@ def test_old_keys_must_accept_each_size_although_new_keys_do(run_store, workload
 
 @pytest.mark.slow
 def test_a_size_that_only_other_keys_had_accepted_causes_a_warning(run_store):
-    outcome = run_store("eventual-register/any/old-large-refused")
+    outcome = run_store("register/any/old-large-refused moment_s=0 work_s=3")
     assert outcome.run.verdict == "valid", outcome
     assert find_failure(outcome, SIZE, "warning").problem in outcome.warnings["audit"]
 
