@@ -99,7 +99,7 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     separates_former_keys: bool = False
     """Whether the keys that a node has served before are an obligation apart from the other keys that it refuses."""
     repeats_own_sizes: bool = False
-    """Whether old keys are also given the largest values that they themselves have accepted before."""
+    """Whether old keys that refuse a newer key's large value are given a value that they have accepted before."""
 
 
 _FIRST = Behaviour()

@@ -79,14 +79,15 @@ def list_sizes_of_old_keys(probes: Probes, updates: Sequence[LargeUpdate], keys:
         return []
     subject = probes.subject
     candidates = _select_unchanged(subject, keys) or keys
-    if subject.test.behaviour.repeats_own_sizes:
-        # Only a key's refusal of its own value is a failure, and the largest values may all be on newer keys.
-        own_keys = set(candidates)
-        own = subject.audited.list_largest_updates(
-            [each for each in subject.keys.list_events() if each.key in own_keys]
-        )
-        updates = list(dict.fromkeys([*own, *updates]))
-    return [_OfSizeOnOldKey(probes, update, candidates) for update in updates]
+    own = _find_own_updates(subject, candidates) if subject.test.behaviour.repeats_own_sizes else {}
+    return [_OfSizeOnOldKey(probes, update, candidates, own.get(update.size.bit_length())) for update in updates]
+
+
+def _find_own_updates(subject: Subject, keys: Sequence[Key]) -> dict[int, LargeUpdate]:
+    """Return the largest update that these keys have accepted for each power of two, by the bit length of its size."""
+    wanted = set(keys)
+    events = [event for event in subject.keys.list_events() if event.key in wanted]
+    return {update.size.bit_length(): update for update in subject.audited.list_largest_updates(events)}
 
 
 def _select_unchanged(subject: Subject, keys: Sequence[Key]) -> list[Key]:
@@ -285,14 +286,38 @@ class _OfSize(_AtAnyNode):
 
 
 class _OfSizeOnOldKey(_OfSize):
-    """The obligation that one of the `keys` accepts the value. All sizes begin with one key, to spare the others."""
+    """The obligation that one of the `keys` accepts the value. All sizes begin with one key, to spare the others.
 
-    def __init__(self, probes: Probes, update: LargeUpdate, keys: Sequence[Key]) -> None:
+    A limit on sizes may depend on the key, so the keys may refuse a value that only a newer key has accepted. They are
+    then given `own`, a slightly smaller value that one of the `keys` has accepted and therefore must accept again.
+    """
+
+    def __init__(
+        self, probes: Probes, update: LargeUpdate, keys: Sequence[Key], own: LargeUpdate | None = None
+    ) -> None:
         super().__init__(probes, update)
         middle = len(keys) // 2
         self._old_keys = [*keys[middle:], *keys[:middle]]
         self._own_keys = [update.key] if update.key in keys else []
         """The key that has accepted the value before. Only its refusal cannot be due to a limit for certain keys."""
+        self._fallback = _OfSizeOnOldKey(probes, own, keys) if own and not self._own_keys else None
+
+    async def try_once(self, this: Try) -> bool:
+        if await super().try_once(this):
+            return True
+        if self._fallback and not this.must_stop() and await self._fallback.try_once(this):
+            self._fallback = None
+        return False
+
+    def needs_second_try(self) -> bool:
+        return super().needs_second_try() or (self._fallback is not None and self._fallback.needs_second_try())
+
+    async def conclude(self, has_failed: bool) -> Obligation | None:
+        if has_failed and self._fallback:
+            outcome = await self._fallback.conclude(has_failed)
+            if outcome and outcome.outcome == FAILED:
+                return outcome
+        return await super().conclude(has_failed)
 
     def _choose_keys(self, this: Try) -> list[Key]:
         key = self._old_keys[this.number % len(self._old_keys)]
