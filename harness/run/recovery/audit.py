@@ -38,6 +38,7 @@ from splitbrain.harness.run.operations.throttle import Throttle
 from splitbrain.harness.run.recovery import convergence, health, keys, kinds, reads, samples, updates
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.catch_up import CatchUp, wait_for_last_updates
+from splitbrain.harness.run.recovery.evidence import gather_for_key, name_key
 from splitbrain.harness.run.recovery.probes import Probes
 from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.recovery.retries import OpenObligation, meet, meet_around
@@ -98,6 +99,7 @@ class _Audit:
         subject = self._subject
         attempt = self._attempt
         await self._try_first_operations()
+        self._outcomes += self._report_overwritten_lag()
         answering = await updates.warm_up(subject)
         attempt.keep(await updates.read_by_updating(subject, attempt, answering))
         replicas = ReplicaReads(subject, attempt)
@@ -175,6 +177,24 @@ class _Audit:
                 await self._meet_with_timed_reads(obligations)
             else:
                 await self._meet(obligations)
+
+    def _report_overwritten_lag(self) -> list[Obligation]:
+        """Report the keys that the last tries have updated while a replica lagged. No later read can show a loss."""
+        probes = self._probes
+        overwritten = [key for key in probes.updated_keys if key in probes.lagging_keys]
+        if not overwritten:
+            return []
+        key = overwritten[0]
+        name = name_key(self._subject, key)
+        untried = Obligation(
+            topic=OLD_KEY,
+            outcome=NOT_TRIED,
+            problem=f"{name} was updated before its replicas had caught up, which may hide a loss",
+            advice="raise --recovery-timeout if the replicas need longer",
+            evidence=gather_for_key(self._subject, key, ()),
+            variant="before catching up",
+        )
+        return [untried]
 
     async def _meet_with_timed_reads(self, obligations: Sequence[OpenObligation]) -> None:
         timed_reads = TimedReads(self._probes, self._attempt, self._events_before)

@@ -185,6 +185,7 @@ class _OfKind(OpenObligation):
         if not self._old_keys or (new_keys and is_patient and not is_read):
             return new_keys
         old_keys = self._select_existing(self._old_keys) or self._old_keys
+        old_keys = self._select_caught_up(old_keys) or old_keys
         old_key = old_keys[self._old_key_count % len(old_keys)]
         self._old_key_count += 1
         return list(dict.fromkeys([*new_keys, old_key]))
@@ -197,6 +198,12 @@ class _OfKind(OpenObligation):
             return keys
         existing = set(self._probes.stored_keys) - self._probes.deleted_keys
         return [key for key in keys if key in existing]
+
+    def _select_caught_up(self, keys: Sequence[Key]) -> Sequence[Key]:
+        """The last tries do not wait for lagging replicas, and would overwrite the evidence of a lost update."""
+        if not self._subject.test.behaviour.continues_after_failure:
+            return keys
+        return [key for key in keys if key not in self._probes.lagging_keys]
 
     async def conclude(self, has_failed: bool) -> Obligation | None:
         if not has_failed:

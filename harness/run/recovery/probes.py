@@ -106,6 +106,8 @@ class Probes:
         """Whether a new key has accepted an update."""
         self.has_ignored_delete = False
         """Whether a key has still held data when it was read after a probe's delete."""
+        self.lagging_keys: set[Key] = set()
+        """The keys on which a required node had not caught up when they were last read before an update."""
         self.blamed_nodes: set[Node] = set()
         """The replicas that have failed an obligation that names only them."""
         self.refused_reads: dict[tuple[Node, Key], RefusedRead] = {}
@@ -280,9 +282,10 @@ class Probes:
     # -- the reads before an update
 
     def note_states(self, states: Mapping[Key, object]) -> None:
-        """Note what these keys hold, which have just been read through every node."""
+        """Note what these keys hold, which have just been read through every node and have caught up."""
         self._known.update(states)
         self._states.update(states)
+        self.lagging_keys.difference_update(states)
 
     async def _read_before_update(self, key: Key, node: Node, this: Try) -> object:
         """Return what the key holds, or None if no read can tell. Raises `_UnreadError`."""
@@ -319,22 +322,30 @@ class Probes:
         self._silent.update(refusal.node for refusal in refusals)
         if not states:
             raise _UnreadError(refusals[0])
+        self._note_lag(key, states)
         if not this.is_last:
             for refusal in refusals:
                 if refusal.node in replicas and proofs.has_served_key(refusal.node, key):
                     raise _UnreadError(refusal)
-            self._require_agreement(key, states)
+            if lagging := self._list_lagging(key, states):
+                raise _UnreadError(Refusal(lagging[0], "the replicas have not caught up", prepares=True))
         return next(iter(states.values()))
 
-    def _require_agreement(self, key: Key, states: Mapping[Node, object]) -> None:
+    def _note_lag(self, key: Key, states: Mapping[Node, object]) -> None:
+        required = self.subject.cluster.list_required()
+        if self._list_lagging(key, {node: state for node, state in states.items() if node in required}):
+            self.lagging_keys.add(key)
+        else:
+            self.lagging_keys.discard(key)
+
+    def _list_lagging(self, key: Key, states: Mapping[Node, object]) -> list[Node]:
         """Where reads may lag, no check looks at them. So an update would hide what a replica lacks."""
         find_missing = self._find_missing
-        if find_missing is None:
-            return
-        contents = [self._workload.extract_content(state) for state in states.values()]
-        for (node, state), content in zip(states.items(), contents, strict=True):
-            if content != contents[0] or find_missing(key, state):
-                raise _UnreadError(Refusal(node, "the replicas have not caught up", prepares=True))
+        if find_missing is None or not states:
+            return []
+        contents = {node: self._workload.extract_content(state) for node, state in states.items()}
+        first, *_ = contents.values()
+        return [node for node, state in states.items() if contents[node] != first or find_missing(key, state)]
 
     @cached_property
     def _find_missing(self) -> FindMissing | None:

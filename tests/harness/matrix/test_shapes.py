@@ -166,6 +166,12 @@ def draw_pairs_of_defects(draw):
             " seed=81 has_one_error=False",
             "old-large-refused",
         ),
+        # The retries of the refused kind fall back on old keys, and must not overwrite a lost write unnoticed.
+        (
+            "eventual-register/size-limit/one-kind-refused fault=partition moment_s=0.0 work_s=3 rate=25 concurrency=12"
+            " seed=2",
+            "oldest-lost",
+        ),
     ],
 )
 def test_an_accepted_failure_hides_no_other_in_a_sample(tmp_path, name, flaw):

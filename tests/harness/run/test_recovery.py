@@ -172,6 +172,33 @@ def test_a_size_that_only_other_keys_had_accepted_causes_a_warning(run_store):
     assert find_failure(outcome, SIZE, "warning").problem in outcome.warnings["audit"]
 
 
+LOSS_BESIDE_REFUSALS = (
+    "eventual-register/size-limit/one-kind-refused+oldest-lost fault=partition moment_s=0.0 work_s=3 rate=25"
+    " concurrency=12 seed=2"
+)
+
+
+def list_overwritten_lag(outcome):
+    return [each for each in outcome.unmet if each.variant == "before catching up"]
+
+
+@pytest.mark.slow
+def test_the_retries_of_a_refused_kind_spare_a_key_that_lacks_a_write(run_store):
+    outcome = run_store(LOSS_BESIDE_REFUSALS)
+    assert outcome.run.results.checks["linearizable"].verdict == "invalid", outcome
+    assert not list_overwritten_lag(outcome)
+
+
+@pytest.mark.slow
+def test_a_run_that_overwrites_a_lagging_key_is_not_fully_checked(run_store):
+    outcome = run_store(f"{LOSS_BESIDE_REFUSALS} revision=9")  # this revision does not spare such keys
+    [overwritten] = list_overwritten_lag(outcome)
+    assert overwritten.evidence.key in {access.key for access in outcome.taken["oldest-lost"]}
+    [warning] = [each for each in outcome.run.results.warning_details if overwritten.problem in each.message]
+    assert warning.may_be_damage
+    assert any(OLD_KEY in each for each in outcome.run.results.untried)
+
+
 def test_a_shard_that_stays_read_only_is_invalid(run_store):
     outcome = run_store("register/any/third-read-only")
     assert find_check(outcome).verdict == "invalid", outcome
