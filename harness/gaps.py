@@ -103,11 +103,12 @@ def derive_warnings(gaps: Iterable[Gap]) -> dict[str, str]:
 
 
 def derive_warning_rows(gaps: Iterable[Gap]) -> list[WarningRow]:
-    """Return one row for each kind of warning."""
+    """Return one row for each kind of warning. A message that two kinds share is shown once."""
     rows: dict[tuple[str, bool], WarningRow] = {}
     for gap in select_gaps(gaps, Effect.WARN):
         name = gap.name or gap.topic
-        if all(row.message != gap.message for row in rows.values()):
+        is_shown = any((row.message, row.may_be_damage) == (gap.message, gap.may_be_damage) for row in rows.values())
+        if not is_shown:
             rows.setdefault((name, gap.may_be_damage), WarningRow(name, gap.may_be_damage, gap.message, gap.advice))
     return list(rows.values())
 

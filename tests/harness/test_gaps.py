@@ -6,7 +6,15 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.completeness import apply_gaps
 from splitbrain.harness.checks.exercised import FAULT, Request, derive_request, report_unmet
 from splitbrain.harness.checks.outcome import Check
-from splitbrain.harness.gaps import Effect, Gap, derive_omissions, derive_skipped, derive_warnings, merge_gaps
+from splitbrain.harness.gaps import (
+    Effect,
+    Gap,
+    derive_omissions,
+    derive_skipped,
+    derive_warning_rows,
+    derive_warnings,
+    merge_gaps,
+)
 
 
 def warn(message, advice=""):
@@ -46,3 +54,10 @@ def test_a_warning_gives_shared_advice_once_and_is_bounded():
     [text] = derive_warnings([warn(f"gap {number}") for number in range(100)]).values()
     assert text.count("gap") == 5
     assert "95" in text
+
+
+def test_a_note_does_not_hide_a_warning_about_damage_with_the_same_message():
+    note = Gap(Effect.WARN, "audit", "why", "advice", name="first")
+    repeated = Gap(Effect.WARN, "audit", "why", "advice", name="second")
+    damage = Gap(Effect.WARN, "audit", "why", "advice", name="third", may_be_damage=True)
+    assert [row.name for row in derive_warning_rows([note, repeated, damage])] == ["first", "third"]
