@@ -131,6 +131,7 @@ class GateRunner:
         self._options = options
         self._terminal = terminal
         self._reports = _parse_reports(options.report)
+        _require_valid_settings(options)
         _require_writable(options.write_baseline, options.to)
         self.accepted = (
             baseline.read_baseline(options.baseline) if options.baseline is not None else baseline.EMPTY_BASELINE
@@ -206,7 +207,8 @@ class GateRunner:
             for entry in (*accepted.failures, *accepted.warnings):
                 if entry not in (*self.accepted.failures, *self.accepted.warnings):
                     self._terminal.say(f"now accepted: {entry}")
-            failures, warnings = len(accepted.failures), len(accepted.warnings)
+            failures = len(accepted.failures)
+            warnings = len(accepted.warnings)
             kinds = f"{failures} {pluralize('kind', failures)} of failure"
             if warnings:
                 kinds += f" and {warnings} {pluralize('kind', warnings)} of warning"
@@ -267,6 +269,22 @@ def _parse_reports(text: str | None) -> list[str]:
     if unknown := [kind for kind in kinds if kind not in REPORTS]:
         raise UsageError(f"--report {', '.join(unknown)}: no such report; choose from {', '.join(REPORTS)}")
     return kinds
+
+
+def _require_valid_settings(options: GateOptions) -> None:
+    """Raise `UsageError` for a bad value. Once the value is merged into a plan, the error would blame the plan."""
+    from pydantic import ValidationError
+
+    from splitbrain.harness.campaign.plan.load import format_validation_error
+    from splitbrain.harness.campaign.plan.schema import Gate
+
+    try:
+        Gate.model_validate(options.settings)
+    except ValidationError as error:
+        detail = error.errors()[0]
+        *_, setting = (part for part in detail["loc"] if isinstance(part, str))
+        flag = "--threshold" if setting == "thresholds" else f"--{setting.replace('_', '-')}"
+        raise UsageError(format_validation_error([flag], detail["type"], detail["msg"], detail["input"])) from None
 
 
 def _require_writable(baseline: Path | None, to: Path | None) -> None:

@@ -40,7 +40,7 @@ def load_plan(path: Path | None, options: Table) -> Plan:
         return Plan.model_validate(table)
     except ValidationError as error:
         messages = [
-            _format_validation_error(detail["loc"], detail["type"], detail["msg"], detail["input"])
+            format_validation_error(detail["loc"], detail["type"], detail["msg"], detail["input"])
             for detail in error.errors()
         ]
         distinct = list(dict.fromkeys(messages))
@@ -102,7 +102,7 @@ def _read_toml(path: Path) -> Table:
         raise UsageError(f"{path}: not TOML: {short(str(error))}") from error
 
 
-def _format_validation_error(location: Sequence[int | str], kind: str, message: str, value: object) -> str:
+def format_validation_error(location: Sequence[int | str], kind: str, message: str, value: object) -> str:
     """Format one pydantic error: its location, the problem, and what is expected."""
     where = short("".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in location).lstrip("."))
     if kind == "extra_forbidden":

@@ -306,9 +306,9 @@ def test_a_baseline_that_is_not_one_is_one_line(splitbrain, tmp_path, content, s
     [
         (("--report", "pdf"), ["pdf", "junit, json, markdown"]),
         (("--threshold", "p9<1"), ["p9<1", "p99<500ms"]),
-        (("--max-rate", "2"), ["gate.max_rate", "less than 1"]),
-        (("--confidence", "0"), ["gate.confidence"]),
-        (("--faults", "-1"), ["gate.coverage.faults"]),
+        (("--max-rate", "2"), ["--max-rate", "less than 1"]),
+        (("--confidence", "0"), ["--confidence"]),
+        (("--faults", "-1"), ["--faults"]),
     ],
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else "",
 )
