@@ -9,6 +9,7 @@ from types import TracebackType
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn
 
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.harness.commands.console import output
 from splitbrain.harness.safety import escape
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
@@ -64,7 +65,7 @@ class CampaignProgress:
             escape.terminal(self._title), total=planned, completed=len(rows), state="", failed=""
         )
         done = f", {len(rows)} already completed" if rows else ""
-        self.say(f"{self._title}: {planned} runs{done}")
+        self.say(f"{self._title}: {planned} {pluralize('run', planned)}{done}")
 
     def run_ended(self, row: Row) -> None:
         """Count the run and update the progress display. Print a line unless the run was valid or interrupted."""

@@ -54,7 +54,7 @@ def explain_verdict(summary: Summary) -> str:
     if summary.missing and summary.verdict is Verdict.UNKNOWN:
         return terminal(f"missing: {join_truncated(summary.missing)}{suffix}")
     reason = {
-        Verdict.VALID: f"all {finished} runs are valid",
+        Verdict.VALID: "the only run is valid" if finished == 1 else f"all {finished} runs are valid",
         Verdict.INVALID: f"{summary.counts['invalid']} of {finished} runs are invalid",
         Verdict.UNKNOWN: f"{finished - summary.counts['valid']} of {finished} runs have no verdict",
     }[summary.verdict]

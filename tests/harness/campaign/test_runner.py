@@ -265,7 +265,7 @@ def test_resuming_what_has_ended_runs_nothing(splitbrain, campaign_of):
     before = json.loads((campaign_of(*SHORT, "--seeds", "1") / "summary.json").read_text())
     code, again, err = splitbrain("campaign", "--resume", "--json")
     assert (code, places(summary(again))) == (0, places(before))
-    assert "1 runs, 1 already completed" in err
+    assert "1 run, 1 already completed" in err
 
 
 @pytest.mark.slow

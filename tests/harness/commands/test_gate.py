@@ -14,7 +14,7 @@ def test_its_exit_code_is_the_decision_on_the_campaign_that_it_ran(splitbrain, t
     words = ("campaign", *SHORT, "--seeds", "1", "--gate", "--report", "junit", "--to", "report")
     code, out, _ = splitbrain(*words)
     assert code == 0, out
-    assert "valid: all 1 runs are valid" in out
+    assert "valid: the only run is valid" in out
     assert out.splitlines()[-1].startswith("gate passed: campaign-")
     assert (tmp_path / "report" / "junit.xml").exists()
     code, out, _ = splitbrain(*words, "--max-rate", "0.01", "--json")
@@ -26,7 +26,10 @@ def test_its_exit_code_is_the_decision_on_the_campaign_that_it_ran(splitbrain, t
     ("words", "said"),
     [
         (["--max-rate", "0.1"], "--max-rate: only with --gate"),
-        (["--gate", "--max-rate", "2"], "gate.max_rate"),
+        (["--gate", "--max-rate", "2"], "--max-rate: "),
+        (["--gate", "--operations", "-1"], "--operations: "),
+        (["--gate", "--threshold", "fast"], "--threshold: "),
+        (["--gate", "--fail-on-warnings", "some"], "--fail-on-warnings: "),
         (["--gate", "--baseline", "none.json"], "--baseline none.json"),
         (["--gate", "--report", "pdf"], "--report pdf"),
     ],
