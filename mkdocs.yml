@@ -58,6 +58,7 @@ nav:
       - Read reports: reports.md
       - Find the cause of a failure: causes.md
       - Write a bug report: bug-reports.md
+      - Keep secrets out of reports: secrets.md
       - Reproduce a failure: reproduce.md
       - Replay any program exactly: vm.md
       - Write a scenario: scenarios.md
