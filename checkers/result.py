@@ -47,7 +47,7 @@ class Failure:
     """One failure that a custom check found. List it in `Result.failures`, or return it from `Check.check`.
 
     - `rule` names the kind of failure, such as "lost event", in one line of at most 200 characters. It goes into the
-      signature unchanged, so leave out keys, values and whatever else differs between runs.
+      signature with only its secrets hidden, so leave out keys, values and whatever else differs between runs.
     - `message` describes this occurrence. Its first line is the summary, and any others are the evidence.
 
     Reports keep the first failure of each of up to 50 rules, and cut its evidence to 200 lines of 500 characters.

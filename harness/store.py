@@ -54,6 +54,9 @@ HELPER_LOGS = "helper-logs"
 PRINTED_LINES = "output.jsonl"
 """What a simulated program printed, and when, in its node's directory; see `environments.sim.programs.output`."""
 
+SECRET_PLACES = "secret-places.json"
+"""Where the files of a run without results have secrets; see `stored_runs.occurrences`."""
+
 LOG_TIMES = "log-times.json"
 """When a real node printed what, in its directory; see `environments.log_times`."""
 

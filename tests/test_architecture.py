@@ -33,7 +33,8 @@ RAFT_USERS = {
 }
 """The files of the harness that may import `raft_impl`: its simulator, its adapter, and those that list its mutants."""
 VIRTUAL_KERNEL = SIMULATOR / "programs" / "virtual_kernel"
-RENAMED = {AGENT, VIRTUAL_KERNEL, ROOT / "harness" / "report" / "bug" / "support"}
+PORTABLE = ROOT / "harness" / "safety" / "portable"
+RENAMED = {AGENT, VIRTUAL_KERNEL, PORTABLE, ROOT / "harness" / "report" / "bug" / "support"}
 ENTRANCE = ROOT / "src" / "splitbrain"
 """The one importable name. It has symlinks to the packages, whose files are read where they are."""
 FILES = [
@@ -168,7 +169,7 @@ def test_packages_import_in_one_direction():
     assert {path: packages for path, packages in wrong.items() if packages} == {}
 
 
-@pytest.mark.parametrize("package", [AGENT, VIRTUAL_KERNEL], ids=["agent", "virtual kernel"])
+@pytest.mark.parametrize("package", [AGENT, VIRTUAL_KERNEL, PORTABLE], ids=["agent", "virtual kernel", "portable"])
 def test_needs_only_the_standard_library(package):
     """These packages run where splitbrain is not installed, and have another name there."""
     for path in package.rglob("*.py"):
@@ -416,7 +417,7 @@ def test_a_run_prints_only_progress_without_storing_it():
         # A program of its own, for bug reports.
         "systems/builtin/raft_read.py:",
         # How the test is set up.
-        *("run/launch.py:run_here", "vm/host.py:run", "vm/host.py:_execute"),
+        *("run/launch.py:_announce", "run/secrets.py:hide_in_notices", "vm/host.py:run", "vm/host.py:_execute"),
         "compose/running/environment.py:_announce",
         *("environments/docker/environment.py:_create_with_published_ports", "environments/ssh/login.py:new_client"),
         # Progress.
@@ -463,7 +464,7 @@ def test_the_results_are_built_once():
 
     assert find_functions(RUN_FOLDERS, amends_results) == {
         *("checks/results.py:add_doubts", "checks/results.py:add_warning"),
-        *("run/runner.py:_compare_with_second_run", "run/runner.py:_locate_variables"),
+        "run/runner.py:_compare_with_second_run",
     }
 
 

@@ -15,7 +15,7 @@ from splitbrain.checkers.linearizability.counterexample.precedence import (
 from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
 from splitbrain.checkers.svg.cycle import render_cycle_svg
 from splitbrain.checkers.svg.timeline import STYLE, WIDTH, Drawing, draw_counterexample, escape
-from splitbrain.checkers.violation import Violation
+from splitbrain.checkers.violation import Counterexample, Violation
 
 if TYPE_CHECKING:
     import networkx as nx
@@ -42,13 +42,15 @@ def render_svg(violation: Violation | IsolationAnomaly) -> str:
     """Return a standalone SVG document that shows the violation."""
     if isinstance(violation, IsolationAnomaly):
         return render_cycle_svg(violation)
-    heading_lines = wrap(violation.sentence, CHARACTERS_PER_LINE)
+    return render_counterexample_svg(serialize_violation(violation), _draw_value_cycle(violation))
+
+
+def render_counterexample_svg(example: Counterexample, *further: Drawing) -> str:
+    """Return a standalone SVG document that shows a violation in its stored form, above any further drawings."""
+    heading_lines = wrap(example.sentence, CHARACTERS_PER_LINE)
     sentence = [_draw_text(8, LINE_HEIGHT * number, text, "verdict") for number, text in enumerate(heading_lines, 1)]
-    drawings = [
-        Drawing("\n".join(sentence), LINE_HEIGHT * len(heading_lines) + 10),
-        draw_counterexample(serialize_violation(violation)),
-        _draw_value_cycle(violation),
-    ]
+    heading = Drawing("\n".join(sentence), LINE_HEIGHT * len(heading_lines) + 10)
+    drawings = [heading, draw_counterexample(example), *further]
     parts = []
     height = 0
     for drawing in drawings:

@@ -19,8 +19,9 @@ from splitbrain.harness.campaign.plan.expand import select_shard
 from splitbrain.harness.campaign.summary import Summary
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.placeholders import could_stand_for
 from splitbrain.harness.safety.untrusted import BadRecord
-from splitbrain.harness.stored_runs.jobs import Job
+from splitbrain.harness.stored_runs.jobs import Cell, Job
 from splitbrain.harness.stored_runs.legacy import upgrade_text
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.verification import RunRecord, find_missing_file, parse_run_name, read_record
@@ -161,10 +162,14 @@ def _compare_with_summary(
             yield f"{short(name)}: missing, but {short(run.verdict)} in summary.json"
         elif row is not None and row.verdict.value != run.verdict:
             yield f"{short(name)}: {row.verdict}, but {short(run.verdict)} in summary.json"
-        elif row is not None and (row.seed, upgrade_text(str(row.cell))) != (run.seed, upgrade_text(run.cell)):
+        elif row is not None and (row.seed != run.seed or not _describes(run.cell, row.cell)):
             yield f"{short(name)}: the cell or seed in summary.json differs"
     yield from (f"{short(name)}: not in summary.json" for name in rows if name not in listed and name not in problems)
     yield from _find_summary_inconsistencies(summary, len(listed), planned)
+
+
+def _describes(text: str, cell: Cell) -> bool:
+    return could_stand_for(upgrade_text(text), upgrade_text(cell.key))
 
 
 def _find_summary_inconsistencies(summary: Summary, distinct_runs: int, planned: int) -> Iterator[str]:

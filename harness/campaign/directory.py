@@ -32,7 +32,7 @@ import msgspec
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.campaign.plan.schema import MAX_RUNS, NONE, Plan
-from splitbrain.harness.definition.options import OPTIONS
+from splitbrain.harness.definition.options import OPTIONS, hide_option
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.run.files import violation_marker
 from splitbrain.harness.safety import untrusted
@@ -103,7 +103,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
             for flag, registry, names in candidates
             if any(map(registry.is_user_code, names))
         ]
-        return [*flags, f"--client {shell(plan.client)}"] if plan.client else flags
+        return [*flags, f"--client {shell(hide_option('client', plan.client))}"] if plan.client else flags
 
     def jobs(self) -> list[Job]:
         """Return the jobs of the campaign, or of its shard, in order."""

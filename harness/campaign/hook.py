@@ -13,6 +13,7 @@ from typing import IO
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.store import ARTEFACT, RESULTS
 from splitbrain.harness.stored_runs.row import Outcome, Row
+from splitbrain.harness.stored_runs.secrets import read_secrets
 
 _TIMEOUT_S = 60.0
 _MAX_OUTPUT_LINES = 5
@@ -46,7 +47,7 @@ class FailureHook:
             code = _run_command(self._command, build_environment(self._store, row, new[0]), output)
             output.seek(0)
             for line in output.read().splitlines()[-_MAX_OUTPUT_LINES:]:
-                say(f"--on-failure: {line}")
+                say(f"--on-failure: {read_secrets(self._store / row.run).hide(line)}")
         if code is None:
             say(f"--on-failure: stopped after {_TIMEOUT_S:g} s")
         elif code != 0:

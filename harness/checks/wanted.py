@@ -28,6 +28,7 @@ from splitbrain.harness.failures.signature import (
     signature_of,
     without_node_count,
 )
+from splitbrain.harness.safety.placeholders import could_stand_for
 
 
 def format_without_shape(signature: Signature) -> str:
@@ -38,7 +39,8 @@ def format_without_shape(signature: Signature) -> str:
 def is_wanted(wanted: str, signature: Signature) -> bool:
     """Return whether `wanted` is this signature, with or without its shape, or just its check."""
     wanted = reword_signature(without_node_count(wanted))  # an earlier release may have printed it
-    return wanted in (str(signature), format_without_shape(signature), signature.checker)
+    texts = (str(signature), format_without_shape(signature), signature.checker)
+    return any(could_stand_for(wanted, text) or could_stand_for(text, wanted) for text in texts)
 
 
 def has_wanted(wanted: str, checks: Mapping[str, Check]) -> bool:

@@ -22,6 +22,7 @@ from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.definition.builder import fix_tuning, with_scenario, with_schedule
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
+from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.definition.variation import follows_from_seed
@@ -40,6 +41,7 @@ from splitbrain.harness.report.regression import (
 from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.safety import escape
 from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.hiding import find_given_secrets
 from splitbrain.harness.safety.untrusted import require_file
 from splitbrain.harness.shrink.original import find_run, read_failure
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
@@ -47,6 +49,7 @@ from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
 from splitbrain.harness.stored_runs.run import attach_ledger, load_results, read_events, read_isolation_level
+from splitbrain.harness.stored_runs.secrets import read_secrets
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload
@@ -150,8 +153,13 @@ def _export_test(
             artefact, definition=with_code(recorded, system or recorded.system, workload)
         )
         is_trusted = system is not None or not SYSTEMS.is_user_code(recorded.system)
-        text = _render_history_test(artefact, path if path.is_dir() else path.parent, is_trusted)
+        run = path if path.is_dir() else path.parent
+        text = read_secrets(run).hide(_render_history_test(artefact, run, is_trusted))
         hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
+    if find_given_secrets(recorded.client, recorded.tuning).find(text):
+        hints.append(
+            f"{target} has a secret from --client or --tuning, which it needs to run; take care where you put it"
+        )
     Terminal().lines([*hints, write_test(target, text)])
 
 
@@ -174,7 +182,8 @@ def _confirm_reported_test(
     if test.name != recorded.name:
         terminal.say(f"warning: the run tested {short(recorded.tested)}, but the commands are those of {test.tested}")
     if recorded.client and not client:
-        terminal.say(f"warning: to ask the nodes with the run's client, add --client {escape.shell(recorded.client)}")
+        shown = escape.shell(hide_option("client", recorded.client))
+        terminal.say(f"warning: to ask the nodes with the run's client, add --client {shown}")
     return msgspec.structs.replace(test, client=client or UNSET)
 
 
@@ -210,7 +219,7 @@ def _write_bug_report(
 
 
 def _print_summary(summary: Summary, directory: Path, verify: bool, terminal: Terminal) -> None:
-    from splitbrain.harness.report.bug.document import README
+    from splitbrain.harness.report.bug.document import README, TIMELINE
 
     search = summary.search
     for sentence in summary.damage:
@@ -230,8 +239,9 @@ def _print_summary(summary: Summary, directory: Path, verify: bool, terminal: Te
         terminal.document({**fields, **search._asdict()})
         return
     hint = "; --verify does that" if summary.can_verify and not verify else ""
-    written = f"wrote {directory / README}; read it and the files beside it before you send them"
-    terminal.lines([f"{outcome}: {reason}{hint}", written])
+    written = f"wrote {directory / README}; before you send the report, check these files for secrets that were missed:"
+    files = (f"    {name}" for name in (README, TIMELINE, *search.to_check))
+    terminal.lines([f"{outcome}: {reason}{hint}", written, *files])
 
 
 def _make_repeatable(artefact: Artefact) -> Artefact:

@@ -305,6 +305,7 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
     """Return the gate's report as JUnit XML, Markdown or JSON, depending on `kind`."""
     from splitbrain.harness.report import shrink
     from splitbrain.harness.report.campaign import examples, junit, markdown
+    from splitbrain.harness.safety.hiding import hide_options_in_json
 
     name = result.campaign.name
     decision = result.decision
@@ -317,7 +318,7 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
             name, decision, examples.explain_failures(result.campaign.store, decision.listed_failures)
         )
     document = {"campaign": name, **msgspec.to_builtins(decision)}
-    return msgspec.json.format(msgspec.json.encode(document), indent=2).decode() + "\n"
+    return msgspec.json.format(hide_options_in_json(msgspec.json.encode(document)), indent=2).decode() + "\n"
 
 
 @with_parameters(dataclass_parameters(GateOptions))

@@ -26,6 +26,7 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.artefact import Artefact
 from splitbrain.harness.stored_runs.run import read_results
+from splitbrain.harness.stored_runs.secrets import read_secrets
 
 
 @dataclass(frozen=True)
@@ -76,7 +77,7 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
             return UNKNOWN
         if stopped_ns is None:
             raise UsageError(f"--at {at}: the run ends before that; choose an earlier time")
-        output = (files / OUTPUT).read_text(errors="replace")
+        output = read_secrets(run).hide((files / OUTPUT).read_text(errors="replace"))
         time_s = (stopped_ns - origin_ns) / 1e9
         saved = _save_files(files, out, f"{node}-at-{at}")
     if terminal.json:

@@ -26,6 +26,7 @@ from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import INVALID, UNKNOWN, VALID, EnvironmentFailure, UsageError
 from splitbrain.harness.run.environment import choose, create_environment, require_possible, why_unavailable
 from splitbrain.harness.run.launch import ignore_proxies, settle_timeouts
+from splitbrain.harness.run.secrets import RunSecrets
 from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.smoke_test.runner import STEPS, Finding, StepOutcome, run_smoke_test
 from splitbrain.harness.store import CLIENT_LOG, HELPER_LOGS, HISTORY, RunDirectory
@@ -110,7 +111,7 @@ def try_command(
             terminal.lines([f"{finding.step:{_NAME_WIDTH}} {mark}{finding.sentence}"])
 
     outcome = _run_in_scratch_directory(test, obstacle, terminal, print_finding)
-    shared = {name: getattr(test_options, name) for name in (*options, "system")}
+    shared = {name: options_table.hide_option(name, getattr(test_options, name)) for name in (*options, "system")}
     words = options_table.to_arguments(shared | {"nodes": len(test.nodes)})
     _print_outcome(outcome, system_class.name, shlex.join(["splitbrain", "run", *words]), terminal)
     raise Exit(_choose_exit_code(outcome.findings))
@@ -165,8 +166,10 @@ def _run_in_scratch_directory(
         terminal.say(f"{system_class.name}.{name} means nothing to splitbrain; did you mean `{meant}`?")
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
+        secrets = RunSecrets(test, adapter, directory.path)
+        say = secrets.hide_in_notices(terminal.say)
         environment = create_environment(
-            test, adapter, directory.path, terminal.say, is_compose_smoke_test=bool(test.fixed_nodes)
+            test, adapter, directory.path, say, is_compose_smoke_test=bool(test.fixed_nodes)
         )
         logs = [Path(node, Path(log).name) for node in test.nodes for log in (*adapter.logs, CLIENT_LOG)]
         files = [*logs, Path(HISTORY)]
@@ -177,13 +180,17 @@ def _run_in_scratch_directory(
             project_steps = ProjectSteps(environment, adapter, client_obstacle)
         steps = project_steps.list_steps() if project_steps else STEPS
         try:
-            findings = run_smoke_test(test, environment, adapter, directory, on_result, steps)
+            with secrets.hiding_errors():
+                findings = run_smoke_test(
+                    test, environment, adapter, directory, lambda each: on_result(secrets.find().hide_in(each)), steps
+                )
         except EnvironmentFailure:
             for log in _keep_files(directory.path, files).values():
                 terminal.say(f"log: {log}")
             raise
         has_failed = _choose_exit_code(findings) == INVALID
         kept = _keep_files(directory.path, files) if has_failed else {}
+        findings = secrets.find().hide_in(findings)
         return _Outcome(findings, kept, project_steps.complete_section() if project_steps else None)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from splitbrain.harness.definition import options
+from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.safety.escape import shell
 from splitbrain.harness.systems import SYSTEMS, find_system_flag
 from splitbrain.harness.workloads import WORKLOADS
@@ -41,26 +42,28 @@ def user_code_flags(system: str, workload: str) -> list[str]:
     return flags
 
 
-def list_confirmations(test: RecordedTest) -> list[str]:
+def list_confirmations(test: RecordedTest, *, has_secrets: bool = False) -> list[str]:
     """Return the shell-quoted flags for the test's user code, hosts and sensitive settings.
 
-    A command that runs a record must spell these out, since it does not take them from the record.
+    A command that runs a record must spell these out, since it does not take them from the record. Only a command
+    that is executed, and not shown, `has_secrets`.
     """
     host_flags = [] if test.hosts is None else [f"--hosts {shell(test.hosts)}"]
-    settings = map(shell, options.to_arguments(sensitive_settings(test)))
+    values = {name: each if has_secrets else hide_option(name, each) for name, each in sensitive_settings(test).items()}
+    settings = map(shell, options.to_arguments(values))
     return [*user_code_flags(test.system, test.workload), *host_flags, *settings]
 
 
-def replay_command(recorded: str, test: RecordedTest) -> str:
+def replay_command(recorded: str, test: RecordedTest, *, has_secrets: bool = False) -> str:
     """Return the command that replays a run or an artefact of the test."""
-    return " ".join(["splitbrain replay", shell(recorded), *list_confirmations(test)])
+    return " ".join(["splitbrain replay", shell(recorded), *list_confirmations(test, has_secrets=has_secrets)])
 
 
 def bug_report_command(run: str, test: RecordedTest, environment: str) -> str:
     """Return the command that writes a bug report on a run of the test."""
     flags = user_code_flags(test.system, test.workload)
     if client := sensitive_settings(test).get("client"):
-        flags.append(f"--client {shell(str(client))}")
+        flags.append(f"--client {shell(hide_option('client', str(client)))}")
     if environment == "local":
         flags.append("--verify")
     return " ".join(["splitbrain export", shell(run), "--bug-report bug-report", *flags])

@@ -11,7 +11,7 @@ import re
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from types import NoneType
-from typing import TYPE_CHECKING, Annotated, Any, Final, get_args, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -25,6 +25,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.option import DEFAULT, is_exploring, parse_nemesis
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.placeholders import FREE_TEXT_OPTIONS
 from splitbrain.harness.safety.untrusted import CodeName, Word
 from splitbrain.harness.systems import SYSTEMS, find_system_flag
 from splitbrain.harness.workloads import WORKLOADS
@@ -32,6 +33,8 @@ from splitbrain.raft_impl.mutants import MUTANTS
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.base import System
+
+T = TypeVar("T")
 
 MAX_NODES: Final = 1000
 MAX_WORKERS: Final = 100_000
@@ -435,6 +438,15 @@ def is_omitted(name: str, value: object) -> bool:
     if value is None or value is UNSET or value is False:
         return True
     return name in Settings.__struct_fields__ and value == OPTIONS[name].default
+
+
+def hide_option(name: str, value: T) -> T:
+    """Return the value of an option as it may be shown. The command of a client or a setting may have a password."""
+    if not (name in FREE_TEXT_OPTIONS and isinstance(value, str) and value):
+        return value
+    from splitbrain.harness.safety.hiding import find_given_secrets  # most tests have no such option
+
+    return find_given_secrets(**{name: value}).hide_in(value)
 
 
 def to_arguments(values: Mapping[str, object]) -> list[str]:

@@ -24,6 +24,7 @@ from typing import Protocol
 import msgspec
 
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS
+from splitbrain.harness.safety.placeholders import could_stand_for
 
 _QUOTED_OR_BRACKETED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
 """Matches innermost brackets such as `(1, 2)` or `[a]`, quotations such as `b'a'` or `"a"`, and `key stock`."""
@@ -134,6 +135,18 @@ LOSSES = (Signature("linearizable", "lost write"), Signature("linearizable", "lo
 def was_named(failure: Signature, old: Signature) -> bool:
     """Return whether a record without `names_dirty_reads` would have the other signature `old` for this failure."""
     return failure == _DIRTY_READ and old in LOSSES
+
+
+def differs_in_secrets(failure: Signature, recorded: Signature) -> bool:
+    """Return whether `recorded` has other words only where `failure` has the placeholders of secrets.
+
+    An earlier release did not hide secrets, and on another machine a secret may have another name.
+    """
+    if "$" not in failure.rule + failure.shape or failure.checker != recorded.checker or failure == recorded:
+        return False
+    words, recorded_words = failure.rule.split(), recorded.rule.split()
+    has_same_rule = len(words) == len(recorded_words) and all(map(could_stand_for, words, recorded_words))
+    return has_same_rule and could_stand_for(failure.shape, recorded.shape)
 
 
 _CONCURRENT_DIRTY_READ = Signature("linearizable", "dirty read", "concurrent writes")

@@ -12,6 +12,7 @@ import msgspec
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord, require_file
 from splitbrain.harness.store import HISTORY
+from splitbrain.harness.stored_runs.secrets import read_secrets
 
 _MAX_LINE_BYTES = 1 << 20
 
@@ -44,7 +45,7 @@ def first_difference(recorded: Path, replayed: Path) -> Difference | None:
     names = [HISTORY, *sorted(str(file.relative_to(recorded)) for file in recorded.glob("*/trace.jsonl"))]
     for name in names:
         if _is_regular_file(recorded / name) and (difference := _compare_files(recorded / name, replayed / name, name)):
-            return difference
+            return read_secrets(replayed).hide_in(read_secrets(recorded).hide_in(difference))
     return None
 
 

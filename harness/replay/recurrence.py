@@ -12,6 +12,7 @@ from splitbrain.harness.failures.rate import upper_bound
 from splitbrain.harness.failures.signature import (
     Signature,
     all_signatures,
+    differs_in_secrets,
     is_special_case,
     legacy_signature,
     pair_former_signatures,
@@ -90,6 +91,7 @@ def find_recurrence(
     signatures = all_signatures(name, check)
     matches = list(filter(is_same, signatures))
     matches += [signature for signature in signatures if is_special_case(signature, recorded)]
+    matches += [signature for signature in signatures if differs_in_secrets(signature, recorded)]
     matches += [signature for signature, former in pair_former_signatures(name, check.failures) if former == recorded]
     if has_old_name:
         matches += [signature for signature in signatures if was_named(signature, recorded)]

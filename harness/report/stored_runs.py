@@ -8,6 +8,7 @@ from pathlib import Path
 
 from splitbrain.checkers.models import name_promise
 from splitbrain.harness.campaign.coverage import sum_points
+from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.nemesis.impact import Effect, FaultRow
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines, list_excuses
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
@@ -73,7 +74,8 @@ def read_drawn_settings(store: Path, row: Row) -> str:
     """Return the settings that the run has beyond those of its cell. Those of `--tuning random` are not stored."""
     given = (row.cell.tuning or "").split(",")
     settings = (read_test(store / row.run).tuning or "").split(",")
-    return short(",".join(setting for setting in settings if setting not in given), _MAX_SETTINGS_LENGTH)
+    drawn = ",".join(setting for setting in settings if setting not in given)
+    return short(hide_option("tuning", drawn), _MAX_SETTINGS_LENGTH)
 
 
 def _render_checks(directory: Path, row: Row, results: SavedResults | None) -> list[str]:

@@ -24,6 +24,7 @@ from splitbrain.harness.definition.command_lines import (
     replay_command,
     user_code_flags,
 )
+from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature, signature_of
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
@@ -185,7 +186,9 @@ def describe_subject(results: Results | SavedResults, test: Test | SavedTest) ->
     is_told = any(results.system_version == program.version for program in results.programs.values())
     if results.system_version and not is_told:
         facts.append(("version", escape.short(results.system_version)))
-    settings = ", ".join(f"{name}={value}" for name, value in (results.settings or {}).items()) or test.tuning
+    settings = ", ".join(f"{name}={value}" for name, value in (results.settings or {}).items()) or hide_option(
+        "tuning", test.tuning
+    )
     if settings:
         facts.append(("settings", escape.short(settings, 1000)))
     return facts
@@ -309,6 +312,9 @@ def render_error_lines(history: Path) -> list[str]:
             shares = error_shares(_decode_error_events(lines), operations)
     except (OSError, ValueError, BadRecord):
         return []
+    from splitbrain.harness.stored_runs.secrets import read_secrets  # a run that has just ended does not need it
+
+    shares = read_secrets(history.parent).hide_in(shares)
     return [f"errors         {entry.count} x {entry.error} ({entry.share:.1%} of operations)" for entry in shares]
 
 

@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
+from typing import TYPE_CHECKING
 
 from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.options import RANDOM_TUNING
@@ -22,10 +23,14 @@ from splitbrain.harness.run.environment import create_environment
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.run.wrapper import WRAPPERS
 from splitbrain.harness.store import RunDirectory, Say
+from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import find_ignored_checks
 from splitbrain.harness.systems.run_state import get_run_state
 from splitbrain.harness.workloads import WORKLOADS
+
+if TYPE_CHECKING:
+    from splitbrain.harness.run.secrets import RunSecrets
 
 
 def run_test(
@@ -60,29 +65,49 @@ def run_here(
         ignore_proxies()
     # libfaketime does not affect the monotonic clock, so nodes must use the real-time clock to see clock faults.
     clock_base = "realtime" if test.clock == "libfaketime" else "monotonic"
-    tuning = test.settings()
+    system = test.new_system(clock_base)
+    secrets = _create_secrets(test, system, directory)
+    say = say if secrets is None else secrets.hide_in_notices(say)
+    with nullcontext() if secrets is None else secrets.hiding_errors():
+        _announce(test, say)
+        test = settle_timeouts(test, system)
+        environment = create_environment(test, system, directory.path, say)
+        _warn_about_test(test, system, environment.warnings)
+        may_leak = environment.is_simulated and environment.has_processes
+        is_repeated = may_leak and repeats_failure and not test.crashes_first_start
+        run_again = partial(_run_again, test, say) if is_repeated else None
+        renew = partial(_renew, test, system, clock_base, directory, say)
+        with watch(environment):
+            return run(test, environment, system, directory, issued, run_again, renew, secrets)
+
+
+def _create_secrets(test: Test, system: System, directory: RunDirectory) -> RunSecrets | None:
+    """Return None if only splitbrain's own code runs. That prints no secret, and its short runs should start fast."""
+    if ENVIRONMENTS[test.environment].is_simulated and test.system in SYSTEMS and test.workload in WORKLOADS:
+        return None
+    from splitbrain.harness.run.secrets import RunSecrets
+
+    return RunSecrets(test, system, directory.path)
+
+
+def _announce(test: Test, say: Say) -> None:
+    """Say what the seed has chosen."""
     if test.variation:
         about = f" ({PROFILES[test.profile]})" if test.profile else ""
         say(describe_profile(test.variation.profile + about, test.nemesis))
     if test.tuning == RANDOM_TUNING or test.tuning != test.as_requested.tuning:
-        say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
-    system = test.new_system(clock_base)
-    test = settle_timeouts(test, system)
-    environment = create_environment(test, system, directory.path, say)
-    _warn_about_test(test, system, environment.warnings)
-    may_leak = environment.is_simulated and environment.has_processes
-    is_repeated = may_leak and repeats_failure and not test.crashes_first_start
-    run_again = partial(_run_again, test, say) if is_repeated else None
-    renew = partial(_renew, test, clock_base, directory, say)
-    with watch(environment):
-        return run(test, environment, system, directory, issued, run_again, renew)
+        settings = ", ".join(f"{name}={value}" for name, value in test.settings().items())
+        say(f"nodes run with {settings or 'default settings'}")
 
 
-def _renew(test: Test, clock_base: str, directory: RunDirectory, say: Say, number: int) -> tuple[Environment, System]:
+def _renew(
+    test: Test, first: System, clock_base: str, directory: RunDirectory, say: Say, number: int
+) -> tuple[Environment, System]:
     """Return the environment and the adapter for a further cluster of the same run."""
     system = test.new_system(clock_base)
     settle_timeouts(test, system)
     get_run_state(system).seed = f"{test.seed}/{number}"  # or every cluster would have the same torn writes
+    get_run_state(system).answers = get_run_state(first).answers  # the results tell of all clusters
     return create_environment(test, system, directory.path, say), system
 
 

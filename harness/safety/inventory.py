@@ -1,14 +1,17 @@
-"""Collect the values that a bug report must not show, with their parts, and give each variable a name of its own."""
+"""Collect the values that a report must not show, with their parts, and give each variable a name of its own."""
 
 from __future__ import annotations
 
 import os
 import re
+import shlex
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 
-from splitbrain.harness.safety.derive import CREDENTIAL_KEY, DECODINGS, Credential, derive, find_credentials
 from splitbrain.harness.safety.matching import Matcher, Value
+from splitbrain.harness.safety.portable.credentials import CREDENTIAL_KEY, Credential, find_credentials
+from splitbrain.harness.safety.portable.derive import DECODINGS, derive
 from splitbrain.harness.safety.secrecy import (
     COMMON_WORDS,
     MIN_LENGTH,
@@ -19,6 +22,7 @@ from splitbrain.harness.safety.secrecy import (
     is_setting,
     judge_variable,
     looks_random,
+    names_setting,
 )
 
 Variable = tuple[str, str]
@@ -27,20 +31,33 @@ Variable = tuple[str, str]
 _RESERVED_NAMES = ("REPORT", "NEWLINE")
 """The script of a report sets these."""
 _CODE_SUFFIXES = (".py", ".lua", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".go", ".rs", ".java", ".c", ".exs")
-_PLACEHOLDER = r"\$[A-Z_\d]+|\$[a-z_]+|\$[({]\w.*|\{[\w.\[\]'\"()!]*\}.*|\{\{.*\}\}|%(?:\(\w+\))?s|<\w+>|\*+"
+_KEYS_OF_DATA = ("key", "seed")
+"""In a client or a log, these usually have nothing to do with secrets."""
+_MIN_KEY_LENGTH = 16
+_MAX_LINE_LENGTH = 2000
+_PRINTED_HINT = r"pass|pw|secret|token|cookie|cred|auth|encrypt|\wkey|[-_.]key|bearer|basic|identified|:\S+@| -[upa]"
+_PLACEHOLDER = (
+    r"\$[A-Z_\d]+|\$[a-z_]+|\$[({]\w.*|\{[\w.\[\]'\"()!]*(?:\}.*)?|\{\{.*\}\}|%(?:\(\w+\))?s|<\w+>|\*+|VALUE|PASSWORD"
+)
 """What stands for a credential in a script or a template, such as `$PASSWORD`, `{self.password}` or `%s`."""
 
 
 class Inventory:
-    """The values that a bug report must not show.
+    """The values that a report must not show.
 
     Add the sources from the outside in: a value that the adapter took from the shell then has the shell's name.
+    The time to add a source does not depend on how many values there are already.
     """
 
     def __init__(self) -> None:
         self.values: list[Value] = []
         self._public = set(COMMON_WORDS)
         self._texts_by_name = {**os.environ, **dict.fromkeys(_RESERVED_NAMES, "")}
+        self._names: dict[tuple[str, str], str] = {}
+        """The name that each stem has got for each text."""
+        self._numbers: Counter[str] = Counter()
+        self._known: dict[tuple[str, Secrecy], Value] = {}
+        self._hidden = Matcher()
 
     def select(self, *secrecies: Secrecy) -> list[Value]:
         return [value for value in self.values if value.secrecy in secrecies]
@@ -48,11 +65,11 @@ class Inventory:
     def choose_name(self, wish: str, text: str) -> str:
         """Return a name for a shell variable that has no other value, neither here nor in the user's shell."""
         stem = re.sub(r"\W|^(?=\d)|^$", "_", wish, flags=re.ASCII)
-        name = stem
-        number = 1
+        name = self._names.get((stem, text), stem)
         while self._texts_by_name.setdefault(name, text) != text:
-            number += 1
-            name = f"{stem}_{number}"
+            self._numbers[stem] += 1
+            name = f"{stem}_{self._numbers[stem] + 1}"
+        self._names[stem, text] = name
         return name
 
     def judge_stored(self, name: str, text: str) -> Value | None:
@@ -63,7 +80,12 @@ class Inventory:
     def add_public_words(self, words: Iterable[str]) -> None:
         """Add words that a report shows in any case, such as the names of the system and its nodes."""
         self._public.update(map(str.lower, words))
-        self.values = [value for value in map(self._review, self.values) if value is not None]
+        earlier = self.values
+        self.values = []
+        self._known = {}
+        self._hidden = Matcher()
+        for value in earlier:
+            self._keep(value)
 
     def add_variables(self, variables: Iterable[Variable]) -> None:
         """Add values that are kept outside the code, such as those of the shell."""
@@ -77,13 +99,12 @@ class Inventory:
 
     def add_secret(self, name: str, text: str) -> None:
         """Add a value that is declared to be a secret."""
-        # A run stores only the name, which therefore has to say so.
-        self._add(name if is_secret(name, text) else f"{name}_SECRET", text, Secrecy.CERTAIN)
+        self._add(_name_secret(name), text, Secrecy.CERTAIN)
 
     def add_setting(self, name: str, text: str) -> None:
         """Add what is secret in a value that is written in the code, or computed by it."""
         if is_secret(name, text):
-            if not _is_filler(self._mask_known(text)):
+            if not self._confirm(text) and not _is_filler(self._mask_known(text)):
                 self._add(name, text, Secrecy.CERTAIN)
             return
         self.add_text(text, prefix=f"{name}_")
@@ -104,6 +125,19 @@ class Inventory:
                 self.add_text(word)
         self.add_text(" ".join(words))
 
+    def add_options(self, client: str | None, tuning: str | None) -> None:
+        """Add the credentials in the two options of a test that are free text."""
+        try:
+            self.add_command(shlex.split(client or ""))
+        except ValueError:  # a stored run may have any text
+            self.add_text(client or "")
+        for setting in (tuning or "").split(","):
+            self.add_command([f"--{setting}"])
+
+    def add_output(self, text: str) -> None:
+        """Add the credentials in a line of a log or in an error."""
+        self._add_credentials(text, find_printed_credentials(text))
+
     def add_file(self, name: str, text: str) -> None:
         """Add the credentials in a configuration file or a program, or all of a file that holds only a secret."""
         base_name = os.path.basename(name)
@@ -120,19 +154,27 @@ class Inventory:
         self._add_credentials(text, find_credentials(text), prefix)
 
     def _add_credentials(self, text: str, credentials: Sequence[Credential], prefix: str = "") -> None:
-        if not credentials:
-            return
-        masked = self._mask_known(text)
-        for credential in filter(_is_plausible, credentials):
-            unknown = masked[credential.start : credential.start + len(credential.text)]
+        plausible = list(filter(_is_plausible, credentials))
+        masked = self._mask_known(text) if plausible else text
+        for credential in plausible:
+            unknown = masked[credential.start : credential.end]
             is_known = any(self._is_known(decode(credential.text), Secrecy.CERTAIN) for decode in DECODINGS.values())
-            if not is_known and not _is_filler(unknown):
-                self._add(prefix + credential.key.upper(), credential.text, Secrecy.CERTAIN, is_escaped=True)
+            if not is_known and not self._confirm(credential.text) and not _is_filler(unknown):
+                self._add(
+                    _name_secret(prefix + credential.key.upper()), credential.text, Secrecy.CERTAIN, is_escaped=True
+                )
+
+    def _confirm(self, text: str) -> bool:
+        """Note that the text is used as a secret. Return whether it was a value that merely might have been one."""
+        value = self._known.get((text, Secrecy.POSSIBLE))
+        if value is not None:
+            self._keep(value._replace(secrecy=Secrecy.CERTAIN))
+        return value is not None
 
     def _mask_known(self, text: str) -> str:
         """Return the text with NUL for each character of the values that are hidden already."""
         characters = list(text)
-        for match in Matcher(self.select(Secrecy.POSSIBLE, Secrecy.CERTAIN)).find_all(text):
+        for match in self._hidden.find_all(text):
             if match.is_complete:
                 characters[match.start : match.end] = "\0" * (match.end - match.start)
         return "".join(characters)
@@ -145,9 +187,17 @@ class Inventory:
         if is_escaped:
             parts += _list_decoded(variable)
         lines = [line for value in (variable, *parts) for line in _list_lines(value)]
-        for value in map(self._review, [variable, *parts, *lines]):
-            if value is not None and not self._is_known(value.text, value.secrecy):
-                self.values.append(value)
+        for value in (variable, *parts, *lines):
+            self._keep(value)
+
+    def _keep(self, candidate: Value) -> None:
+        value = self._review(candidate)
+        if value is None or self._is_known(value.text, value.secrecy):
+            return
+        self.values.append(value)
+        self._known[value.text, value.secrecy] = value
+        if value.secrecy in (Secrecy.POSSIBLE, Secrecy.CERTAIN):
+            self._hidden.add(value)
 
     def _review(self, value: Value) -> Value | None:
         """Return the value with the secrecy that its text allows; None if to replace it would only garble a report."""
@@ -160,7 +210,32 @@ class Inventory:
         return value._replace(secrecy=Secrecy.WORD) if is_public else value
 
     def _is_known(self, text: str, secrecy: Secrecy) -> bool:
-        return any(value.text == text and value.secrecy is secrecy for value in self.values)
+        return (text, secrecy) in self._known
+
+
+def find_printed_credentials(text: str) -> list[Credential]:
+    """Return the credentials in a line of a log or in an error, where keys are data, and most tokens are numbers."""
+    if not re.search(_PRINTED_HINT, text.lower()):
+        return []
+    return [each for each in find_credentials(text) if _is_plausible(each) and _is_printed_secret(each, text)]
+
+
+def _is_printed_secret(credential: Credential, text: str) -> bool:
+    key = credential.key.lower()
+    if key in _KEYS_OF_DATA or len(credential.text) < MIN_SECRET_LENGTH:
+        return False
+    if re.match(r"\$[A-Z_]{2}", credential.text) or f"${credential.name.upper()}" in text:  # hidden already
+        return False
+    if key in ("token", "cookie", "pass") and not _looks_generated(credential.text):
+        return False
+    # In `password rejected` or `password: too short`, the words are a message.
+    is_assigned = text.endswith(("=", '"', "'", "-p"), 0, credential.start) or text.startswith("@", credential.end)
+    return is_assigned or not re.fullmatch(r"[A-Za-z_]+[.,:!]?(?: .*)?", credential.text)
+
+
+def _name_secret(name: str) -> str:
+    """Return a name that says that its value is a secret, because a run stores only the name."""
+    return name if is_secret(name, "") else f"{name}_SECRET"
 
 
 def _list_lines(value: Value) -> Iterator[Value]:
@@ -189,14 +264,30 @@ def _list_decoded(value: Value) -> Iterator[Value]:
 
 
 def _is_plausible(credential: Credential) -> bool:
-    return not is_setting(credential.text) and not re.fullmatch(_PLACEHOLDER, credential.text)
+    text = credential.text
+    if names_setting(credential.name) or is_setting(text) or re.fullmatch(_PLACEHOLDER, text):
+        return False
+    if not credential.is_doubtful:
+        return True
+    is_login = credential.key.lower() == "auth" and re.fullmatch(r"[a-z][\w.-]*:(?!//|\d+$).+", text) is not None
+    return is_login or _looks_generated(text)
+
+
+def _looks_generated(text: str) -> bool:
+    """Return whether a text looks random, unlike a long name such as `AllowAllAuthenticator` or `{key:08}`."""
+    return looks_random(text) and re.search(r"\d|=$", text) is not None and not re.search(r"\{.*\}|\s", text)
 
 
 def _is_literal(credential: Credential, code: str) -> bool:
     """Return whether a credential in a program is text, unlike that in `token = self.next_token`."""
-    before = code[code.rfind("\n", 0, credential.start) + 1 : credential.start]
-    is_in_string = before.count('"') % 2 == 1 or before.count("'") % 2 == 1
-    return is_in_string and credential.text == credential.text.strip()
+    if credential.key.lower() in _KEYS_OF_DATA and len(credential.text) < _MIN_KEY_LENGTH:
+        return False
+    before = code[max(0, credential.start - _MAX_LINE_LENGTH) : credential.start].rpartition("\n")[2]
+    is_in_string = any(before.count(quote) % 2 == 1 for quote in "\"'`")
+    if is_in_string:
+        return credential.text == credential.text.strip()
+    # It may be in a comment, or in a string of several lines.
+    return _looks_generated(credential.text) and not re.search(r"[.(\[]|^[a-z\d]+_", credential.text)
 
 
 def _is_filler(masked: str) -> bool:

@@ -16,7 +16,7 @@ _MIN_WORD_LENGTH = 12
 _MIN_PHRASE_LENGTH = 20
 
 _SECRET_NAME = (
-    r"(?<!by)pass(?!ive|through)|secret|token|cred|authorization|(?:pwd?|keys?|auth|cookie|salt)\d*\b|\bpin\b"
+    r"(?<!by)pass(?!ive|through)|secret|token|cred|authorization|(?:pwd?|keys?|auth|cookie|salt)\d*\b|\b(?:pin|psk)\b"
 )
 """Found in `db password` and `apikey`, but not in `keyspace`, `git author` or `ping interval`."""
 _SETTING_NAME = (
@@ -52,10 +52,16 @@ class Secrecy(Enum):
 
 def is_secret(name: str, value: str) -> bool:
     """Return whether the name suggests a secret, and the value can be one."""
-    words = re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", " ", name).lower()
-    if name in ("PWD", "OLDPWD") or re.search(_SETTING_NAME, words):
-        return False
-    return re.search(_SECRET_NAME, words) is not None and not is_setting(value)
+    return re.search(_SECRET_NAME, _split_name(name)) is not None and not names_setting(name) and not is_setting(value)
+
+
+def names_setting(name: str) -> bool:
+    """Return whether a name such as `password_file` only says something about a secret."""
+    return name in ("PWD", "OLDPWD") or re.search(_SETTING_NAME, _split_name(name)) is not None
+
+
+def _split_name(name: str) -> str:
+    return re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", " ", name).lower()
 
 
 def is_setting(value: str) -> bool:

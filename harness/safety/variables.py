@@ -1,4 +1,4 @@
-"""The record of where a failed run has the value of a variable. `stored_runs.occurrences` writes and reads it."""
+"""The record of where a run has the value of a variable. `stored_runs.occurrences` writes and reads it."""
 
 from __future__ import annotations
 
@@ -19,4 +19,4 @@ class Occurrence(msgspec.Struct, frozen=True, omit_defaults=True):
     offset: Count
     length: Annotated[int, msgspec.Meta(ge=1, le=MAX_OCCURRENCE_BYTES)]
     checksum: Count | None = None
-    """For `results.json`, whose layout is not fixed: the CRC-32 of the string to which the offset refers."""
+    """For the `results.json` of earlier releases, which had secrets: the CRC-32 of the string with that offset."""

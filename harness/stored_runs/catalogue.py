@@ -128,7 +128,7 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
                 (_build_cell_condition(f"instr({_build_option_expression('nemesis')}, ?)"), [self.nemesis])
             )
         if self.exactly is not None:
-            conditions.append(("cell = ?", [str(self.exactly)]))
+            conditions.append(("cell = ?", [self.exactly.key]))
         if self.signature is not None:
             # Both the filter and the entries that an earlier release has made may have the stored wording.
             column = "replace(" * len(REWORDINGS) + "signature" + ", ?, ?)" * len(REWORDINGS)
@@ -493,7 +493,7 @@ def _extract_columns(row: Row) -> tuple[object, ...]:
     """Return the values of a row for the columns of the table `runs`."""
     signature = "\n".join(map(str, row.signatures or filter(None, [row.signature]))) or None
     return (
-        *(row.run, row.campaign, row.cell.env, str(row.cell), row.seed),
+        *(row.run, row.campaign, row.cell.env, row.cell.key, row.seed),
         *(row.verdict.value, row.ended, signature, row.version, row.began),
     )
 

@@ -11,6 +11,7 @@ from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord, node_files
+from splitbrain.harness.stored_runs.secrets import read_secrets
 
 _MAX_CRASHES = 100
 
@@ -32,7 +33,7 @@ def read_crashes(run: Path) -> list[Crash]:
             crash = _load_record(run, path)
             if crash.no_data is None and locate_archive(run, crash) not in archives:
                 crash = replace(crash, no_data=f"{locate_archive(Path(), crash)} has been deleted")
-            crashes.append(crash)
+            crashes.append(replace(crash, operations=read_secrets(run).hide_in(crash.operations)))
     return sorted(crashes, key=lambda crash: crash.time)
 
 

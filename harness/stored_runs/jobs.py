@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
@@ -18,6 +19,7 @@ from splitbrain.harness.definition.options import (
     Settings,
     declare,
     format_value,
+    hide_option,
     is_omitted,
 )
 from splitbrain.harness.nemesis.option import DEFAULT
@@ -52,8 +54,16 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
         return {name: value for name, value in msgspec.structs.asdict(cell).items() if value not in (None, UNSET)}
 
     def __str__(self) -> str:
-        """Return the cell in one line: `sim nodes=5 nemesis=partition,kill`."""
-        values = {name: getattr(self, name) for name in OPTIONS if name != "env"}
+        """Return the cell in one line, without secrets: `sim nodes=5 nemesis=partition,kill`."""
+        return self._format(lambda name: hide_option(name, getattr(self, name)))
+
+    @property
+    def key(self) -> str:
+        """The same line with its secrets, which identifies the cell."""
+        return self._format(lambda name: getattr(self, name))
+
+    def _format(self, read: Callable[[str], object]) -> str:
+        values = {name: read(name) for name in OPTIONS if name != "env"}
         settings = [f"{name}={format_value(value)}" for name, value in values.items() if not is_omitted(name, value)]
         return " ".join([self.env, *settings])
 

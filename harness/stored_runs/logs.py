@@ -1,11 +1,9 @@
-"""Find and read the logs of a stored run. `timeline.log_lines` dates their lines."""
+"""Find the logs of a stored run. `stored_runs.lines` reads them, and `timeline.log_lines` dates their lines."""
 
 from __future__ import annotations
 
 import glob
 import re
-from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -14,7 +12,6 @@ from splitbrain.harness.safety.untrusted import node_files
 from splitbrain.harness.store import LOG_TIMES
 from splitbrain.harness.stored_runs.run import SavedResults, read_json
 
-MAX_LINE_BYTES = 1000
 _MAX_LOGS_PER_NODE = 20
 
 
@@ -40,22 +37,6 @@ def _find_log(run: Path, node: str, name: str) -> Path | None:
         return None
     paths = {path.parent.name: path for path in node_files(run, glob.escape(name))}
     return paths.get(node)
-
-
-def read_lines(path: Path, offset: int = 0) -> Iterator[tuple[int, str]]:
-    """Yield the offset and the text of each line from there on. Long lines are cut short."""
-    with suppress(OSError), path.open("rb") as file:
-        file.seek(offset)
-        while line := file.readline(MAX_LINE_BYTES):
-            rest = line
-            length = len(line)
-            while not rest.endswith(b"\n") and (rest := file.readline(MAX_LINE_BYTES)):
-                length += len(rest)
-            text = line.decode(errors="replace").rstrip("\r\n")
-            if length > len(line) + 1:  # more than the newline was cut off
-                text += "..."
-            yield offset, text
-            offset += length
 
 
 class CitedLine(NamedTuple):

@@ -1,4 +1,4 @@
-"""Note where the files of a failed run have values that may be secret, and read the values back from there.
+"""Note where the files of a run have values that may be secret, and read the values back from there.
 
 A report may be written on another machine than its run, with other variables. The run stores only places, and no value.
 """
@@ -13,10 +13,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.safety import untrusted
-from splitbrain.harness.safety.derive import DECODINGS
+from splitbrain.harness.safety.hiding import list_strings
 from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.matching import Matcher, Value
-from splitbrain.harness.safety.secrecy import Secrecy
+from splitbrain.harness.safety.portable.derive import DECODINGS
+from splitbrain.harness.safety.secrecy import Secrecy, is_secret
 from splitbrain.harness.safety.untrusted import BadRecord, node_files
 from splitbrain.harness.safety.variables import MAX_OCCURRENCE_BYTES, Occurrence
 from splitbrain.harness.store import HISTORY, PRINTED_LINES, RESULTS, STATUS_LOG
@@ -26,10 +27,12 @@ _CHUNK_BYTES = 1 << 20
 _MAX_OCCURRENCES = 2000
 
 
-def find_occurrences(run: Path, results: object, inventory: Inventory) -> list[Occurrence]:
-    """Return the first place of each spelling of each value. `results` are the unsaved results, as plain data."""
-    in_logs = Matcher(inventory.values)
-    in_records = Matcher(inventory.select(Secrecy.WORD, Secrecy.POSSIBLE, Secrecy.CERTAIN))
+def find_occurrences(run: Path, values: Sequence[Value]) -> list[Occurrence]:
+    """Return the first place of each spelling of each value."""
+    if not values:
+        return []
+    in_logs = Matcher(values)
+    in_records = Matcher(value for value in values if value.secrecy is not Secrecy.PERSONAL)
     matchers = dict.fromkeys(list_logs(run), in_logs) | dict.fromkeys(_list_records(run), in_records)
 
     seen: set[str] = set()
@@ -38,9 +41,7 @@ def find_occurrences(run: Path, results: object, inventory: Inventory) -> list[O
         for chunk_offset, chunk in _read_chunks(path):
             for name, offset, length in _find_unseen(chunk, matcher, seen):
                 occurrences.append(Occurrence(name, str(path.relative_to(run)), chunk_offset + offset, length))
-    for text in dict.fromkeys(_list_strings(results)):
-        for name, offset, length in _find_unseen(text, in_records, seen):
-            occurrences.append(Occurrence(name, RESULTS, offset, length, zlib.crc32(text)))
+    occurrences.sort(key=lambda occurrence: not is_secret(occurrence.name, ""))
     return occurrences[:_MAX_OCCURRENCES]
 
 
@@ -49,7 +50,8 @@ def read_occurrences(run: Path, occurrences: Sequence[Occurrence], known: Invent
     paths = {str(path.relative_to(run)): path for path in [*list_logs(run), *_list_records(run)]}
     strings = {}
     if any(occurrence.checksum is not None for occurrence in occurrences):
-        strings = {zlib.crc32(text): text for text in _list_strings(untrusted.load(run / RESULTS, object))}
+        texts = (text.encode(errors="replace") for text in list_strings(untrusted.load(run / RESULTS, object)))
+        strings = {zlib.crc32(text): text for text in texts}
 
     values = []
     known_texts = {value.text.strip() for value in known.values}
@@ -62,9 +64,9 @@ def read_occurrences(run: Path, occurrences: Sequence[Occurrence], known: Invent
 
         # A file may have the value only in escaped form, whereas the report or the saved data has it plain.
         text = os.fsdecode(spelling)
-        texts = dict.fromkeys([text, *(decode(text) for decode in DECODINGS.values())])
-        if known_texts.isdisjoint(texts) and re.fullmatch(r"\w{1,200}", occurrence.name, re.ASCII):
-            values += [known.judge_stored(occurrence.name, each) for each in texts]
+        forms = dict.fromkeys([text, *(decode(text) for decode in DECODINGS.values())])
+        if known_texts.isdisjoint(forms) and re.fullmatch(r"\w{1,200}", occurrence.name, re.ASCII):
+            values += [known.judge_stored(occurrence.name, each) for each in forms]
     return [value for value in values if value is not None]
 
 
@@ -101,13 +103,3 @@ def _find_unseen(content: bytes, matcher: Matcher, seen: set[str]) -> Iterator[t
             seen.add(spelling)
             offset = len(os.fsencode(text[: match.start]))
             yield match.value.name, offset, min(len(os.fsencode(spelling)), MAX_OCCURRENCE_BYTES)
-
-
-def _list_strings(data: object) -> Iterator[bytes]:
-    if isinstance(data, str):
-        yield data.encode(errors="replace")
-    elif isinstance(data, dict):
-        yield from _list_strings(list(data.items()))
-    elif isinstance(data, list | tuple):
-        for item in data:
-            yield from _list_strings(item)

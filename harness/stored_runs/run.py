@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Literal, TypeVar
+from typing import TYPE_CHECKING, Annotated, Literal, TypeVar
 
 import msgspec
 
@@ -295,6 +295,8 @@ class SavedTest(msgspec.Struct, frozen=True):
     consistency: WeakConsistency | None = None
     hosts: str | None = None
     declare(vars(), {name: _SETTING_FIELDS[name] for name in SENSITIVE_SETTINGS})
+    if TYPE_CHECKING:  # one of the declared fields
+        client: str | None = None
     nodes: object = None
     operations: object = None
     concurrency: Integer | None = None

@@ -36,8 +36,7 @@ def ask_adapter(system: System, method: str, node: NodeLocation, argument: objec
     except Exception as error:
         description = f"{type(error).__name__}: {short(str(error))}{format_error_location(error, type(system))}"
         raise UsageError(f"--system {system.name}: `{method}` raised {description}") from error
-    if method == "variables" and isinstance(answer, Mapping):
-        get_run_state(system).variables.update((str(name), str(value)) for name, value in answer.items())
+    get_run_state(system).answers.note(method, answer)
     return answer
 
 
@@ -95,11 +94,12 @@ def read_upgraded_commands(system: System, node: NodeLocation, nodes: Sequence[N
 
 def find_configured_paths(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> set[str]:
     """Return the absolute paths, and those with `..`, in the node's commands, variables and generated files."""
-    commands = system.role_commands(node, nodes).values() or [system.command(node, nodes)]
+    roles = ask_adapter(system, "role_commands", node, nodes)
+    commands = roles.values() or [ask_adapter(system, "command", node, nodes)]
     texts = [
         *(word for command in commands for word in command),
-        *system.variables(node, nodes).values(),
-        *system.files(node, nodes).values(),
+        *ask_adapter(system, "variables", node, nodes).values(),
+        *ask_adapter(system, "files", node, nodes).values(),
     ]
     paths = {path for text in texts for path in re.findall(_OUTSIDE_PATH, text)}
     return {posixpath.normpath(posixpath.join(node.directory, path)) for path in paths}

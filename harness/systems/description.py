@@ -9,21 +9,18 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal
 
-from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.location import SERVICE_PORT, NodeLocation
 from splitbrain.harness.systems import commands
 from splitbrain.harness.systems.base import System
 
-Addresses = Literal["reserved", "loopback", "empty"] | tuple[str, ...]
+Addresses = Literal["reserved", "loopback"] | tuple[str, ...]
 """The addresses of an imaginary cluster.
 
 - `reserved`: from 192.0.2.1 on. RFC 5737 reserves these for documentation, so no real node has one.
 - `loopback`: from 127.0.0.1 on, so that a user can start the cluster on one machine.
-- `empty`: the empty string, so that no invented address appears in the adapter's answers.
 - a tuple: the address of each node.
 """
 
@@ -85,18 +82,7 @@ def _choose_endpoint(addresses: Addresses, index: int, port: int) -> tuple[str, 
         return addresses[index], port
     if addresses == "reserved":
         return f"192.0.2.{index + 1}", port
-    if addresses == "loopback":
-        return f"127.0.0.{index + 1}", port + index * _LOOPBACK_PORT_STEP
-    return "", port
-
-
-def list_variables(system: System, names: Sequence[str], root: Path) -> list[tuple[str, str]]:
-    """Return the name and the value of each node's variables. A node for which the adapter fails has none."""
-    variables = []
-    for node in describe_nodes(system, names, root, addresses="empty"):
-        with suppress(UsageError):
-            variables += [(name, str(value)) for name, value in node.read_variables().items()]
-    return variables
+    return f"127.0.0.{index + 1}", port + index * _LOOPBACK_PORT_STEP
 
 
 def record_opened_files(*, include_writable: bool) -> list[str | Path]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Any, Protocol
@@ -15,6 +16,35 @@ if TYPE_CHECKING:
 
 
 @dataclass
+class Answers:
+    """All that an adapter has given its nodes. It may draw a new password each time that it is asked."""
+
+    variables: set[tuple[str, str]] = field(default_factory=set)
+    files: set[tuple[str, str]] = field(default_factory=set)
+    commands: set[tuple[str, ...]] = field(default_factory=set)
+
+    def __len__(self) -> int:
+        return len(self.variables) + len(self.files) + len(self.commands)
+
+    def note(self, method: str, answer: object) -> None:
+        """Note the answer of one of the adapter's methods, which may be malformed."""
+        if method in ("variables", "files") and isinstance(answer, Mapping):
+            pairs = self.variables if method == "variables" else self.files
+            pairs.update((str(name), str(text)) for name, text in answer.items())
+        elif method.endswith(("command", "commands")):
+            self._note_commands(answer)
+
+    def _note_commands(self, answer: object) -> None:
+        """Note a command, or the commands in a list or in a mapping from roles."""
+        if isinstance(answer, Mapping):
+            answer = list(answer.values())
+        if isinstance(answer, list | tuple):
+            self.commands.add(tuple(word for word in answer if isinstance(word, str)))
+            for item in answer:
+                self._note_commands(item)
+
+
+@dataclass
 class RunState:
     """The harness's own state for one instance of an adapter."""
 
@@ -24,8 +54,7 @@ class RunState:
     """The event loops of the adapter's Python clients, once it has had any."""
     late_member_calls: list[Future[Any]] = field(default_factory=list)
     """The calls of `add_member` and `remove_member` that have timed out, and may still be running."""
-    variables: set[tuple[str, str]] = field(default_factory=set)
-    """All that the method `variables` has returned. It may draw a new password each time."""
+    answers: Answers = field(default_factory=Answers)
 
 
 class HasRunState(Protocol):

@@ -5,18 +5,27 @@ from __future__ import annotations
 import inspect
 import os
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.location import to_argv
 from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import ask_adapter
-from splitbrain.harness.systems.description import NodeDescription, list_variables
+from splitbrain.harness.systems.description import NodeDescription
 from splitbrain.harness.systems.run_state import get_run_state
+
+
+class _Sources(NamedTuple):
+    """What an adapter gives its nodes, and the command of its client processes."""
+
+    variables: Sequence[tuple[str, str]]
+    commands: Sequence[Sequence[str]]
+    files: Sequence[tuple[str, str]]
+    client: str | None
 
 
 @runtime_checkable
@@ -26,48 +35,49 @@ class HasDeployedValues(Protocol):
     def _add_deployed_values(self, inventory: Inventory) -> None: ...
 
 
-def _gather_outer_values(system: System, public: Iterable[str]) -> Inventory:
-    """Return the values of the shell, the deployment and the settings. `public` are words that reports show."""
+def gather_run_values(system: System, names: Sequence[str], run: Path, client: str | None = None) -> Inventory:
+    """Return the values that the nodes of a run have got so far, and those of the command `client`.
+
+    The adapter is not asked again, because it might then write to the directories of the run's nodes.
+    """
+    answers = get_run_state(system).answers
+    sources = _Sources(sorted(answers.variables), sorted(answers.commands), sorted(answers.files), client)
+    return _gather(system, sources, names, places=[str(run / name) for name in names])
+
+
+def gather_values(system: System, nodes: Sequence[NodeDescription], client: str | None = None) -> Inventory:
+    """Return the values that these nodes would get. Raises `UsageError` if the adapter cannot list their variables."""
+    variables = [(name, str(value)) for node in nodes for name, value in node.read_variables().items()]
+    commands = [command for node in nodes for command in _list_commands(system, node)]
+    files: list[tuple[str, str]] = []
+    for node in nodes:
+        with suppress(UsageError):
+            files += node.read_files().items()
+    names = [node.location.name for node in nodes]
+    places = [place for node in nodes for place in (node.location.directory, node.location.address)]
+    return _gather(system, _Sources(variables, commands, files, client), names, places)
+
+
+def _gather(system: System, sources: _Sources, names: Sequence[str], places: Sequence[str]) -> Inventory:
+    """Return the values of the sources, the shell, the deployment and the settings. `names` are those of the nodes."""
+    commands = list(filter(None, sources.commands))
+    programs = [os.path.basename(command[0]) for command in commands]
     product_words = re.findall("[A-Za-z]+", " ".join([system.name, system.image or "", *system.packages]))
     inventory = Inventory()
-    inventory.add_public_words([*public, *product_words])
+    inventory.add_public_words([*programs, *names, *product_words])
+
     inventory.add_variables(sorted(os.environ.items()))
     if isinstance(system, HasDeployedValues):
         system._add_deployed_values(inventory)
     for name, value in system.tuning.items():
         inventory.add_command([f"--{name}={value}"])
-    return inventory
-
-
-def gather_run_values(system: System, names: Sequence[str], run: Path) -> Inventory:
-    """Return the values that may be gone once the run is over.
-
-    The adapter is not asked for commands and files, because it might then write to the directories of the run's nodes.
-    """
-    inventory = _gather_outer_values(system, names)
-    places = [str(run / name) for name in names]
-    given = sorted(get_run_state(system).variables)
-    for name, value in given or list_variables(system, names, run):  # a simulator asks in another process
+    inventory.add_options(sources.client, tuning=None)
+    for name, value in sources.variables:
         _add_variable(inventory, name, value, places)
-    return inventory
-
-
-def gather_values(system: System, nodes: Sequence[NodeDescription]) -> Inventory:
-    """Return the values of all sources. Raises `UsageError` if the adapter cannot list a node's variables."""
-    commands = [command for node in nodes for command in _list_commands(system, node) if command]
-    programs = [os.path.basename(command[0]) for command in commands]
-    inventory = _gather_outer_values(system, [*programs, *(node.location.name for node in nodes)])
-
-    places = [place for node in nodes for place in (node.location.directory, node.location.address)]
-    for node in nodes:
-        for name, value in node.read_variables().items():
-            _add_variable(inventory, name, str(value), places)
     for command in commands:
         inventory.add_command(command)
-    for node in nodes:
-        with suppress(UsageError):
-            for name, text in node.read_files().items():
-                inventory.add_file(name, text)
+    for name, text in dict.fromkeys(sources.files):
+        inventory.add_file(name, text)
 
     # The adapter's code may have a password that only its client uses.
     with suppress(OSError, TypeError):  # not every class has a file

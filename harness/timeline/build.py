@@ -12,6 +12,7 @@ from splitbrain.harness.stored_runs.run import (
     SavedResults,
     read_results,
 )
+from splitbrain.harness.stored_runs.secrets import read_secrets
 from splitbrain.harness.timeline.entry import Span, TimelineEntry
 from splitbrain.harness.timeline.faults import (
     build_fault_entries,
@@ -64,7 +65,7 @@ def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntr
     entries = sorted([*context, *operations, *printed, *earlier], key=lambda entry: entry.time_s)
     if violation_entry is not None:
         entries.append(violation_entry)
-    return entries
+    return read_secrets(run).hide_in(entries)
 
 
 def list_all_events(run: Path, results: SavedResults | None) -> list[TimelineEntry]:
@@ -78,7 +79,7 @@ def list_all_events(run: Path, results: SavedResults | None) -> list[TimelineEnt
         if (violation := find_violation(results, name)) is not None:
             entries += build_operation_entries(run, violation.window, max_operations=len(violation.window))
             entries.append(build_check_entry(run, results, name, violation) or build_undated_entry(results, name))
-    return sorted(dict.fromkeys(entries), key=lambda entry: entry.time_s)
+    return read_secrets(run).hide_in(sorted(dict.fromkeys(entries), key=lambda entry: entry.time_s))
 
 
 def shorten(entries: Sequence[TimelineEntry], max_entries: int) -> list[TimelineEntry]:

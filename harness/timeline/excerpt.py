@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.stored_runs.logs import MAX_LINE_BYTES
+from splitbrain.harness.stored_runs.lines import MAX_LINE_BYTES
 from splitbrain.harness.stored_runs.run import read_results
 from splitbrain.harness.timeline.build import list_all_events, timeline
 from splitbrain.harness.timeline.entry import TimelineEntry

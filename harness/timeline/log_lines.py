@@ -31,7 +31,8 @@ from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
 from splitbrain.harness.store import PRINTED_LINES
-from splitbrain.harness.stored_runs.logs import CitedLine, list_logs, read_lines, read_log_times
+from splitbrain.harness.stored_runs.lines import hide_in_printed_lines, read_lines
+from splitbrain.harness.stored_runs.logs import CitedLine, list_logs, read_log_times
 from splitbrain.harness.stored_runs.samples import read_samples
 
 _TEMPLATE_LENGTH = 200
@@ -113,7 +114,7 @@ def _read_simulated_lines(path: Path) -> Iterator[Line]:
     for text in islice(_read_texts(path), untimed_count):
         yield Line(earliest_s, node, path.name, text, number=None)
 
-    for line, number in zip(printed, _find_line_numbers(path, printed), strict=True):
+    for line, number in zip(hide_in_printed_lines(path, printed), _find_line_numbers(path, printed), strict=True):
         yield Line(line.time / 1e9, node, path.name, line.text, number)
 
 

@@ -28,6 +28,7 @@ from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.runner import save_results
 from splitbrain.harness.run.wrapper import Inspected, Inspection, Wrapper
 from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.hiding import find_given_secrets
 from splitbrain.harness.store import ARTEFACT, DEFINITION, RESULTS, RunDirectory, Say, save
 from splitbrain.harness.stored_runs.logs import list_logs
 from splitbrain.harness.systems.checks import sum_check_timeouts
@@ -68,12 +69,13 @@ class VirtualMachine:
         outcome = _execute(test, directory.path, say)
         results = _decode_results(outcome.results, directory)
         events = msgspec.json.Decoder(Event).decode_lines(directory.history.read_bytes())
+        secrets = find_given_secrets(test.client, test.tuning)
         results = replace(
             account_for_guest(test, results, events, directory.path, outcome.needs),
             digest=_compute_digest(directory),
             versions=outcome.versions,
             version=test.version,
-            command=format_command(test, str(directory.path)),
+            command=secrets.hide_command(format_command(test, str(directory.path))),
             tested=test.tested,
             spellings=test.spellings(),
         )

@@ -11,12 +11,21 @@ import msgspec
 
 from splitbrain.harness.campaign.warnings import list_warnings
 from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash, is_special_case, was_named
+from splitbrain.harness.failures.signature import (
+    Signature,
+    differs_in_secrets,
+    is_recovery_failure_of_crash,
+    is_special_case,
+    was_named,
+)
 from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.hiding import find_given_secrets
+from splitbrain.harness.safety.placeholders import PLACEHOLDER
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import Cell
@@ -75,13 +84,15 @@ class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def _parse_tuning(self) -> set[str]:
         """Return the tuning as a set of `name=value` strings. The last value of a repeated name wins."""
-        tuning = self.tuning or ""
+        # The name of a secret depends on the shell, and the scope must not.
+        tuning = re.sub(PLACEHOLDER, "$SECRET", hide_option("tuning", self.tuning or ""))
         if self.system in _UNDERSCORE_INSENSITIVE_SYSTEMS:
             tuning = tuning.replace("_", "-")
         return set({part.partition("=")[0]: part for part in tuning.split(",") if part}.values())
 
     def __str__(self) -> str:
-        return " ".join(f"{name}={value}" for name, value in msgspec.structs.asdict(self).items() if value)
+        values = msgspec.structs.asdict(self).items()
+        return " ".join(f"{name}={hide_option(name, value)}" for name, value in values if value)
 
 
 def _normalize_path(name: str) -> str:
@@ -111,7 +122,8 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
         return self.scope is None or self.scope.includes(row.cell, row.spellings)
 
     def __str__(self) -> str:
-        return f"{self.signature} in {self.scope}" if self.scope else str(self.signature)
+        signature = find_given_secrets().hide(str(self.signature))  # an earlier release may have written a secret
+        return f"{signature} in {self.scope}" if self.scope else signature
 
 
 class AcceptedWarning(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -136,6 +148,7 @@ class Baseline(msgspec.Struct, frozen=True):
     `every_check` is true if the file lists every failed check of a run. Older files list only the first, whose entry
     then also accepts the others. Unless the file `names_dirty_reads`, an entry for a loss also accepts dirty reads.
     Unless it has `exact_signatures`, an entry also accepts a failure to which earlier releases gave its signature.
+    Unless it `hides_secrets`, an entry may have a secret itself where a failure has the secret's name.
     """
 
     baseline: Integer
@@ -145,6 +158,7 @@ class Baseline(msgspec.Struct, frozen=True):
     names_dirty_reads: bool = False
     exact_signatures: bool = False
     warnings: Sequence[AcceptedWarning] = ()
+    hides_secrets: bool = False
 
     def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
         """Return the entries that accept the failure of `row` with this signature.
@@ -168,16 +182,21 @@ class Baseline(msgspec.Struct, frozen=True):
             entry
             for entry in self.failures
             if (
-                entry.signature == signature
-                or (entry.is_legacy and entry.signature in covering)
+                self._is_same(signature, entry.signature)
+                or (entry.is_legacy and any(self._is_same(each, entry.signature) for each in covering))
                 or is_recovery_failure_of_crash(entry.signature, signature)
                 or is_special_case(signature, entry.signature)
                 or (not self.names_dirty_reads and was_named(signature, entry.signature))
-                or entry.signature in former
+                or any(self._is_same(each, entry.signature) for each in former)
                 or entry in inherited
             )
             and entry.applies_to(row)
         ]
+
+    def _is_same(self, failure: Signature, accepted: Signature) -> bool:
+        if differs_in_secrets(failure, accepted):
+            return not self.hides_secrets or re.search(PLACEHOLDER, str(accepted)) is not None
+        return failure == accepted
 
     def accepts(self, row: Row, signature: Signature | None) -> bool:
         """Return whether any entry accepts the failure of `row` with this signature."""
@@ -219,7 +238,7 @@ def _list_former_signatures(row: Row, signature: Signature) -> list[Signature]:
     return former
 
 
-EMPTY_BASELINE = Baseline(SCHEMA, every_check=True, names_dirty_reads=True, exact_signatures=True)
+EMPTY_BASELINE = Baseline(SCHEMA, every_check=True, names_dirty_reads=True, exact_signatures=True, hides_secrets=True)
 
 
 def read_baseline(path: Path) -> Baseline:
@@ -244,27 +263,34 @@ def read_baseline(path: Path) -> Baseline:
 def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_BASELINE) -> Baseline:
     """Write and return a baseline that accepts the failures and warnings of `rows`, and the entries of `previous`.
 
-    A legacy entry that matches a run is replaced by that run's failures, which inherit its note. Raises `UsageError` if
-    the file is not writable.
+    A legacy entry that matches a run is replaced by that run's failures, which inherit its note. So is an entry that
+    has a secret. Raises `UsageError` if the file is not writable.
     """
     rows = list(rows)
     added: list[AcceptedFailure] = []
     replaced: set[AcceptedFailure] = set()
+    used: set[AcceptedFailure] = set()
     for row in rows:
         for signature in filter(None, row.failures):
             matches = previous.find(row, signature)
             former = _list_former_signatures(row, signature)
-            current = [entry for entry in matches if not entry.is_legacy and entry.signature not in former]
+            outdated = [entry for entry in matches if entry.is_legacy or differs_in_secrets(signature, entry.signature)]
+            current = [entry for entry in matches if entry not in outdated and entry.signature not in former]
             if all(was_named(signature, entry.signature) for entry in current):
                 note = next((entry.note for entry in matches if entry.note), "")
                 added.append(
                     AcceptedFailure(signature, note, Scope.from_cell(row.cell), legacy=not row.legacy_signatures)
                 )
-            replaced.update(entry for entry in matches if entry.is_legacy)
+            replaced.update(outdated)
+            used.update(matches)
     unchanged = [entry for entry in previous.failures if entry not in replaced]
     distinct = {(entry.signature, entry.scope, entry.legacy): entry for entry in [*added, *unchanged]}
     failures = sorted(distinct.values(), key=_build_sort_key)
-    baseline = msgspec.structs.replace(EMPTY_BASELINE, failures=failures, warnings=_accept_warnings(rows, previous))
+    hides_secrets = previous.hides_secrets or used >= set(previous.failures)  # an unused entry may have a secret
+    warnings = _accept_warnings(rows, previous)
+    baseline = msgspec.structs.replace(
+        EMPTY_BASELINE, failures=failures, warnings=warnings, hides_secrets=hides_secrets
+    )
     try:
         save(path, baseline)
     except EnvironmentFailure as failure:

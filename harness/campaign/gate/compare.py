@@ -8,7 +8,8 @@ from statistics import median
 import msgspec
 
 from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
-from splitbrain.harness.failures.signature import Signature, is_special_case, was_named
+from splitbrain.harness.failures.signature import Signature, differs_in_secrets, is_special_case, was_named
+from splitbrain.harness.safety.hiding import find_given_secrets
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
 
@@ -54,11 +55,12 @@ def compare_campaigns(before: Sequence[Row], after: Sequence[Row]) -> Comparison
         for failure in absent
         if any(row.cell in run_again for row in before if failure.signature in row.failures)
     ]
+    secrets = find_given_secrets()  # the rows of an earlier release may have them
     return Comparison(
         new=[failure for failure in failures if not failure.known],
         known=[failure for failure in failures if failure.known],
-        gone=gone,
-        not_run=[failure for failure in absent if failure not in gone],
+        gone=secrets.hide_in(gone),
+        not_run=secrets.hide_in([failure for failure in absent if failure not in gone]),
         slower=list(_find_slowdowns(before, after)),
         counts_before=count_outcomes(before),
         counts_after=count_outcomes(after),
@@ -84,6 +86,9 @@ def _build_failure_matcher(rows: Sequence[Row]) -> Callable[[Row, Signature | No
         if signature in former or any((signature, old) in row.former_signatures for old in signatures):
             return True
         if any(is_special_case(signature, general) for general in signatures if general):
+            return True
+        others = list(filter(None, signatures))
+        if any(differs_in_secrets(signature, other) or differs_in_secrets(other, signature) for other in others):
             return True
         if any(was_named(signature, old) for old in old_names):
             return True

@@ -13,6 +13,7 @@ from splitbrain.harness.run.files.violation_marker import CheckState
 from splitbrain.harness.store import RESULTS, save, sync
 from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome, Row
+from splitbrain.harness.stored_runs.secrets import read_secrets
 from splitbrain.harness.stored_runs.statistics import read_facts
 from splitbrain.harness.stored_runs.verification import build_row, build_row_from_results, read_mtime
 
@@ -61,7 +62,7 @@ def record_exit(store: Path, run: Path, assignment: Assignment, process_exit: Pr
         row = msgspec.structs.replace(row, may_have_lost_violation=True)
     else:
         outcome = Outcome.INTERRUPTED if process_exit.ended == "interrupted" else Outcome.CRASH
-        reason = f"{process_exit.ended}: {process_exit.last_line}"
+        reason = f"{process_exit.ended}: {read_secrets(run).hide(process_exit.last_line)}"
         row = build_row(store, run, assignment, outcome, process_exit.ended, reason, process_exit.seconds)
         row = msgspec.structs.replace(row, may_have_lost_violation=process_exit.may_have_lost_violation)
     _save_row(run, row)

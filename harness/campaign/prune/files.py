@@ -88,7 +88,7 @@ def _list_candidate_names(run: Path, present: Collection[str]) -> list[str]:
     """Return the names of the files that splitbrain may have written for this kind of run with this outcome."""
     names = [store.PAGE, "report.png", "report.svg", store.INTERRUPTED]
     if store.DEFINITION in present:  # written before the following files, and deleted after them
-        names.append(store.HISTORY)
+        names += [store.HISTORY, store.SECRET_PLACES]
         test = read_test(run)
         if not (is_simulated := test.environment == "sim"):
             names.append(store.STATUS_LOG)

@@ -46,7 +46,28 @@ def check_path(path: Path, options: CheckOptions) -> FileResult:
         saved = read_results(path)
         if saved is not None and (problem := saved.find_truncated_file(path)) is not None:
             return build_unchecked_result(path, options, Verdict.UNKNOWN, problem, start)
-    return describe_outcome(path, loaded, outcome, options, meter)
+    result = describe_outcome(path, loaded, outcome, options, meter)
+    return _hide_secrets(result, outcome.result) if path.is_dir() else result
+
+
+def _hide_secrets(described: FileResult, result: Result) -> FileResult:
+    """Return the result of a run without the run's secrets. A drawing breaks its texts into lines, so it is redone."""
+    from splitbrain.harness.stored_runs.secrets import read_secrets
+
+    secrets = read_secrets(described.path)
+    hidden = secrets.hide_in(replace(described, picture=None))
+    if described.picture is None or hidden.text == described.text:
+        return replace(hidden, picture=described.picture)
+
+    from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
+    from splitbrain.checkers.svg.image import render_counterexample_svg, render_svg
+
+    if result.violation is not None:
+        return replace(
+            hidden, picture=render_counterexample_svg(secrets.hide_in(serialize_violation(result.violation)))
+        )
+    assert result.anomaly is not None
+    return replace(hidden, picture=render_svg(secrets.hide_in(result.anomaly)))
 
 
 def choose_conventions(path: Path, options: CheckOptions) -> formats.Conventions:

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, TextIO
 
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.safety import escape
+from splitbrain.harness.safety.placeholders import FREE_TEXT_OPTIONS
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -74,6 +75,13 @@ def _print(text: str, *, stderr: bool = False, style: str = "") -> None:
         print(text, file=stream)
 
 
+def _hide_secrets(text: str) -> str:
+    """A run hides its own secrets, but the user's code and options may also cause a message outside any run."""
+    from splitbrain.harness.safety.hiding import find_given_secrets
+
+    return find_given_secrets().hide(text)
+
+
 class Terminal:
     """The terminal of one command. With `json`, stdout has nothing but the one object that the command prints."""
 
@@ -82,11 +90,11 @@ class Terminal:
 
     def say(self, notice: str) -> None:
         """Print a notice about progress."""
-        _print(escape.terminal(notice), stderr=True, style="dim")
+        _print(escape.terminal(_hide_secrets(notice)), stderr=True, style="dim")
 
     def error(self, message: str) -> None:
         """Print a one-line error message to stderr."""
-        _print(escape.terminal(f"splitbrain: {one_line(message)}"), stderr=True)
+        _print(escape.terminal(f"splitbrain: {one_line(_hide_secrets(message))}"), stderr=True)
 
     def best_effort(self, label: str, step: Callable[[], None]) -> None:
         """Run a step that follows a verdict. If it fails, that is reported and the verdict stands."""
@@ -100,7 +108,7 @@ class Terminal:
 
     def crash(self, error: BaseException) -> None:
         """Print the traceback of an unexpected exception."""
-        for line in "".join(traceback.format_exception(error)).rstrip("\n").split("\n"):
+        for line in _hide_secrets("".join(traceback.format_exception(error))).rstrip("\n").split("\n"):
             _print(escape.terminal(line), stderr=True)
 
     def lines(self, lines: Iterable[str], style: str = "") -> None:
@@ -113,7 +121,12 @@ class Terminal:
         """Print the one object of `--json`, on one line."""
         import msgspec
 
-        self._print_json(msgspec.json.encode(content))
+        encoded = msgspec.json.encode(content)
+        if any(f'"{name}":"'.encode() in encoded for name in FREE_TEXT_OPTIONS):
+            from splitbrain.harness.safety.hiding import hide_options_in_json
+
+            encoded = hide_options_in_json(encoded)
+        self._print_json(encoded)
 
     def pretty_json(self, document: bytes) -> None:
         """Print a JSON document, indented. Raises `msgspec.DecodeError` if it is not one."""

@@ -37,7 +37,7 @@ from splitbrain.harness.timeline.entry import TimelineEntry
 from splitbrain.harness.timeline.excerpt import merge_timeline, select_excerpt
 
 README = "README.md"
-_TIMELINE = "timeline.txt"
+TIMELINE = "timeline.txt"
 _MAX_OPERATIONS = 15
 _MAX_DETAIL_LINES = 30
 _LAST_CRASHES = 2
@@ -92,7 +92,7 @@ class Document:
         for crash in self._reproduction.crashes:
             if lines := format_operations(crash):
                 _write_lines(directory / _name_operations(crash), (self._hide(line) for line, _ in lines))
-        _write_lines(directory / _TIMELINE, (self._hide(str(entry)) for entry in merge_timeline(self._run)))
+        _write_lines(directory / TIMELINE, (self._hide(str(entry)) for entry in merge_timeline(self._run)))
 
         highlights = self._select_highlights()
         evidence = [
@@ -105,7 +105,8 @@ class Document:
         # Only a script that is known to work deserves the reader's first minutes.
         is_reproduced = self._reproduction.verification.outcome == "reproduced"
         sections = [*script, *evidence] if is_reproduced else [*evidence, *script]
-        _write_lines(directory / README, ["\n\n".join([*self._summarize(), *sections, *self._list_damage()])])
+        notes = [*self._list_damage(), *self._list_files_to_check()]
+        _write_lines(directory / README, ["\n\n".join([*self._summarize(), *sections, *notes])])
 
     def _select_highlights(self) -> list[TimelineEntry]:
         excerpt = select_excerpt(self._run, signature_of(self._check, self._failed[self._check]))
@@ -121,7 +122,7 @@ class Document:
 
     def _hide(self, text: str) -> str:
         """Return the line without the values of variables, and without paths that only the run's directory has."""
-        text = rephrase(text, _TIMELINE)
+        text = rephrase(text, TIMELINE)
         text = text.replace(self._run_prefix, "")
         return self._values.hide(text)
 
@@ -195,7 +196,7 @@ class Document:
         omissions = self._results.omissions
         if omissions is not None and SIZES not in omissions:
             yield "The values are strings of many sizes. Below, 17003 stands for the one that begins with `v17003x`."
-        yield f"Clients, also called processes, work throughout.{legend} `{_TIMELINE}` has all events and log lines."
+        yield f"Clients, also called processes, work throughout.{legend} `{TIMELINE}` has all events and log lines."
         yield self._block(map(str, steps))
 
         times_s = {step.time_s for step in steps}
@@ -221,7 +222,7 @@ class Document:
             has_marked_operation = "\n  > " in check.detail
             if has_marked_operation:
                 yield _NOTATION
-            yield self._block(omit_middle(check.detail.splitlines(), _MAX_DETAIL_LINES, _TIMELINE))
+            yield self._block(omit_middle(check.detail.splitlines(), _MAX_DETAIL_LINES, TIMELINE))
 
     def _quote_log_lines(self, highlights: Sequence[TimelineEntry]) -> Iterator[str]:
         if lines := [str(entry) for entry in highlights if entry.kind == "output"]:
@@ -276,6 +277,16 @@ class Document:
         if self._reproduction.damage:
             yield "## Damaged files"
             yield "\n".join(f"- {self._text(sentence)}" for sentence in self._reproduction.damage)
+
+    def _list_files_to_check(self) -> Iterator[str]:
+        yield "## Before you pass this on"
+        yield (
+            "Known secrets were replaced by their names, but no list of the ways to write a secret is complete. "
+            f"Look for others in this file, and in the logs in `{TIMELINE}`."
+        )
+        if names := self._values.list_files_to_check():
+            yield "Look also in these copies of the tested system's files and data:"
+            yield self._block(names)
 
 
 def _write_lines(path: Path, lines: Iterable[str]) -> None:

@@ -14,13 +14,12 @@ from io import BufferedIOBase
 from pathlib import Path
 
 from splitbrain.harness.safety.matching import Matcher, Value
+from splitbrain.harness.safety.spellings import MAX_FORM_LENGTH
 
 _CHUNK_BYTES = 1 << 20
 _MAX_FILE_BYTES = 4 << 30
 _MAX_MEMBERS = 100_000
 _FILE_TIMEOUT_S = 60.0
-_MAX_BYTES_PER_CHARACTER = 32
-"""How long a character can become if it is escaped twice."""
 _COMPRESSED = (b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ\0", b"BZh9", b"PK\3\4", b"\x04\x22\x4d\x18")
 """How files of gzip, zstd, xz, bzip2, zip and lz4 begin."""
 _READ_ERRORS = (OSError, EOFError, ValueError, RecursionError, zlib.error, tarfile.TarError)
@@ -47,7 +46,7 @@ class LeakSearch:
     def __init__(self, values: Sequence[Value]) -> None:
         self._matcher = Matcher(values)
         longest = max((len(value.text) for value in values), default=1)
-        self._overlap_bytes = min(longest * _MAX_BYTES_PER_CHARACTER, _CHUNK_BYTES)
+        self._overlap_bytes = min(longest * MAX_FORM_LENGTH, _CHUNK_BYTES)
         self.found: dict[str, set[Value]] = defaultdict(set)
         """The values at each place."""
         self.unsearched: set[str] = set()

@@ -13,13 +13,14 @@ from itertools import groupby, product
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.harness.safety import derive as derive_module
-from splitbrain.harness.safety.derive import ENCODINGS, ESCAPINGS, derive
 from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.matching import Match, Matcher, Value
+from splitbrain.harness.safety.portable import credentials
+from splitbrain.harness.safety.portable import derive as derive_module
+from splitbrain.harness.safety.portable.derive import ENCODINGS, ESCAPINGS, derive
 from splitbrain.harness.safety.secrecy import Secrecy
 
-_DERIVE = "derive.py"
+SUPPORT = "support"
 _BASE64_DIGITS = string.ascii_letters + string.digits + "+/"
 
 
@@ -129,9 +130,12 @@ class ShellWords:
 
     def _derive(self, wish: str, result: str, word: str, steps: Sequence[str]) -> str:
         """Return a variable that the preamble sets to `result`, by applying the steps to the word."""
-        shutil.copyfile(derive_module.__file__, self._directory / _DERIVE)
+        support = self._directory / SUPPORT
+        support.mkdir(exist_ok=True)
+        for module in (credentials, derive_module):
+            shutil.copy(str(module.__file__), support)
         name = self._inventory.choose_name(wish, result)
-        command = f'printf %s {word} | python3 -X utf8 "$REPORT/{_DERIVE}" {" ".join(steps)}'
+        command = f'printf %s {word} | PYTHONPATH="$REPORT" python3 -X utf8 -m support.derive {" ".join(steps)}'
         self._define(name, command, ends_with_newline=result.endswith("\n"))
         return name
 

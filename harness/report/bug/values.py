@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.report.bug.leaks import LeakSearch
-from splitbrain.harness.report.bug.shell_words import ShellWords
-from splitbrain.harness.safety.derive import find_credentials
+from splitbrain.harness.report.bug.shell_words import SUPPORT, ShellWords
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.safety.matching import Match, Matcher
+from splitbrain.harness.safety.hiding import Secrets, replace_secrets
+from splitbrain.harness.safety.matching import Matcher
 from splitbrain.harness.safety.secrecy import Secrecy, is_incidental, is_secret
 from splitbrain.harness.stored_runs.occurrences import read_occurrences
 from splitbrain.harness.stored_runs.run import SavedResults
@@ -38,20 +38,29 @@ class Search(NamedTuple):
     """The files that could not be searched completely."""
     left_out: list[str]
     """The names of the values that were replaced somewhere, and are nowhere. Empty if anything is unsearched."""
+    to_check: list[str]
+    """The files that a person should read, since they may have a secret in a form that is not known here."""
 
 
 class Values:
     """The values for the report in `directory`, where the nodes' directories lie. Raises `UsageError`."""
 
     def __init__(
-        self, system: System, nodes: Sequence[NodeDescription], run: Path, results: SavedResults, directory: Path
+        self,
+        system: System,
+        nodes: Sequence[NodeDescription],
+        run: Path,
+        results: SavedResults,
+        directory: Path,
+        client: str | None = None,
     ) -> None:
         self._directory = directory
-        self._inventory = gather_values(system, nodes)
+        self._inventory = gather_values(system, nodes, client)
         self._stored = read_occurrences(run, results.variables, self._inventory)
         self._words = ShellWords(self._inventory, directory)
         self._node_variables = {name for node in nodes for name in node.read_variables()}
         self._hidden: set[str] = set()
+        self._copies: set[Path] = set()
         self._create_matchers()
         self.needed = self._words.needed
         """The variables that the reader must export, with the values that they have here."""
@@ -59,23 +68,16 @@ class Values:
     def _create_matchers(self) -> None:
         inventory = self._inventory
         report = self._words.report
-        self._in_prose = Matcher([report, *inventory.values, *self._stored])
+        self._in_prose = Secrets([report, *inventory.values, *self._stored])
         # A stored run is untrusted, so it has no say in the commands or in their variables.
         self._in_commands = Matcher([report, *inventory.select(Secrecy.POSSIBLE, Secrecy.CERTAIN)])
         self._in_source = Matcher(inventory.select(Secrecy.CERTAIN))
 
     def hide(self, text: str) -> str:
         """Return prose or a line of a log, with `$NAME` for each value."""
-        parts = []
-        position = 0
-        for match in self._in_prose.find_all(text):
-            if match.value.secrecy is Secrecy.WORD and not _is_credential(text, match):
-                continue
-            self._hidden.add(match.value.variable.name)
-            if match.end > position:
-                parts += [text[position : match.start], f"${match.value.name}"]
-                position = match.end
-        return "".join([*parts, text[position:]])
+        replacements = self._in_prose.find(text)
+        self._hidden.update(replacement.value.variable.name for replacement in replacements)
+        return replace_secrets(text, replacements)
 
     def quote(self, word: str) -> str:
         """Return a word for a POSIX shell in one line, with `"$NAME"` for values and `"$REPORT"` for the directory."""
@@ -109,18 +111,23 @@ class Values:
         name = str(path.relative_to(self._directory))
         if not matcher.find(text) and not matcher.find(name):
             _write(path, text)
+            self._copies.add(path)
             return []
 
         # `printf` is built into the shell, so its argument may have any length. But no word can hold a NUL.
         words = [self._words.quote(part, matcher, keeps_lines=True) for part in text.split("\0")]
         template = self._directory / _TEMPLATES / f"{self.hide(name)}.sh"
         _write(template, "printf '\\000'\n".join(f"printf %s {word}\n" for word in words))
+        self._copies.add(template)
         create_directory = f"mkdir -p {self.quote(str(path.parent))}"
         return [f"{create_directory} && sh {self.quote(str(template))} > {self.quote(str(path))}"]
 
     def _pass_on_variables(self, code: str, *, is_source: bool = False) -> None:
         """Let the script have those variables of this shell that the code reads. Local nodes inherit them too."""
         names = os.environ.keys() & re.findall(_VARIABLE_READ, code)
+        # A program may also read its variables in a loop over their names.
+        quoted = os.environ.keys() & re.findall(r"""["']([A-Z][A-Z\d_]+)["']""", code)
+        names |= {name for name in quoted if self._in_commands.find(os.environ[name])}
         if not is_source:
             names -= self._node_variables
         for name in sorted(names):
@@ -136,6 +143,12 @@ class Values:
         """Return the commands that check and derive the variables of all words and files so far. They need `REPORT`."""
         return self._words.format_preamble()
 
+    def list_files_to_check(self) -> list[str]:
+        """Return the copies of the user's files, and the archives of the nodes' data."""
+        paths = {*self._copies, *self._directory.glob("*/*.tar.gz")}
+        names = (str(path.relative_to(self._directory)) for path in paths if path.is_file() and path.stat().st_size)
+        return sorted(short(self.hide(name)) for name in names)
+
     def search(self) -> Search:
         """Search all that is in the directory now."""
         replaced = self._hidden | self._words.replaced | self.needed.keys()
@@ -148,20 +161,15 @@ class Values:
         leaks = {}
         absent = {value.variable.name for value in values if value.secrecy is not Secrecy.PERSONAL}
         for place, found in search.found.items():
+            if place.startswith(f"{SUPPORT}/"):  # splitbrain's own code can have a value only by coincidence
+                continue
             absent -= {value.variable.name for value in found}
             secrets = {value.variable.name for value in found if value.secrecy is not Secrecy.PERSONAL}
             if secrets:
                 leaks[short(self.hide(place))] = sorted(secrets)
         unsearched = sorted(short(self.hide(place)) for place in search.unsearched)
         left_out = [] if unsearched else sorted(replaced & absent)
-        return Search(leaks, unsearched, left_out)
-
-
-def _is_credential(text: str, match: Match) -> bool:
-    # Most lines have the word in its usual sense, and the first test spares them the slow second one.
-    if not re.search("pass|pwd|secret|token|key|auth|@", text.lower()):
-        return False
-    return any(credential.start == match.start for credential in find_credentials(text))
+        return Search(leaks, unsearched, left_out, self.list_files_to_check())
 
 
 def _write(path: Path, text: str) -> None:

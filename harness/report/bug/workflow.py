@@ -56,7 +56,7 @@ class BugReport:
         self._system = test.new_system()
         self._saved = SavedData(run, self._results, test.nodes, directory)
         self._layout = choose_layout(test, self._system, self._saved, run, directory)
-        self._values = Values(self._system, self._layout.nodes, run, self._results, directory)
+        self._values = Values(self._system, self._layout.nodes, run, self._results, directory, test.client or None)
         self._draft = Draft(test, self._system, self._layout, self._values, directory)
 
     def write(self, verify_limit_s: float | None) -> Summary:

@@ -18,7 +18,7 @@ from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.decision import GateDecision, evaluate_gate
 from splitbrain.harness.campaign.gate.failures import ListedFailure, find_repeated_tests, list_failures
 from splitbrain.harness.campaign.summary import summarise
-from splitbrain.harness.definition.options import OPTIONS, format_value
+from splitbrain.harness.definition.options import OPTIONS, format_value, hide_option
 from splitbrain.harness.report.campaign.earlier import CampaignHistory, describe_first_bad_version
 from splitbrain.harness.report.campaign.text import (
     describe_conditions,
@@ -297,7 +297,7 @@ _LEGEND = (
 
 
 def _format_axis_value(cell: Cell, axis: str) -> str:
-    value = getattr(cell, axis)
+    value = hide_option(axis, getattr(cell, axis))
     return "default" if value in (None, UNSET) else format_value(value)
 
 

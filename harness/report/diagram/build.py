@@ -30,6 +30,7 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import MAX_INTEGER
 from splitbrain.harness.store import HISTORY, RunDirectory
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, load_results, read_events
+from splitbrain.harness.stored_runs.secrets import read_secrets
 from splitbrain.harness.systems.base import has_built_in_nodes
 from splitbrain.harness.timeline.faults import build_fault_entries
 from splitbrain.harness.timeline.violation import (
@@ -79,11 +80,11 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
         steps, drawn = choose_steps(steps, read_events(run / HISTORY) or (), fault_times_ns)
     rows, arrows = build_rows(steps, markers, liveness is not None, drawn)
     diagram = Diagram([CLIENTS, *test.nodes], rows, arrows, states, has_programs=has_programs)
-    if liveness is None:
-        return diagram
-    begin_ns = max(0, end_ns - _REPETITION_PERIOD_NS)
-    repetitions = _find_repetitions(step for step in recording.steps if step.time_ns >= begin_ns)
-    return replace(diagram, repetitions=repetitions, repetition_period_s=(begin_ns / 1e9, end_ns / 1e9))
+    if liveness is not None:
+        begin_ns = max(0, end_ns - _REPETITION_PERIOD_NS)
+        repetitions = _find_repetitions(step for step in recording.steps if step.time_ns >= begin_ns)
+        diagram = replace(diagram, repetitions=repetitions, repetition_period_s=(begin_ns / 1e9, end_ns / 1e9))
+    return read_secrets(run).hide_in(diagram)
 
 
 def _to_ns(time_s: float) -> int:

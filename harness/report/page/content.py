@@ -78,6 +78,7 @@ from splitbrain.harness.report.page.recheck import (
 from splitbrain.harness.report.page.timelines import build_node_timeline, read_node_timeline
 from splitbrain.harness.report.text import describe_subject, label_check, meaning, name_outage
 from splitbrain.harness.safety.escape import shell, short
+from splitbrain.harness.safety.hiding import Secrets
 from splitbrain.harness.safety.untrusted import BadRecord, node_files
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.files import load_row
@@ -92,6 +93,7 @@ from splitbrain.harness.stored_runs.run import (
     read_test,
 )
 from splitbrain.harness.stored_runs.samples import StatusSample, read_samples
+from splitbrain.harness.stored_runs.secrets import read_secrets
 from splitbrain.harness.timeline.excerpt import select_excerpt
 from splitbrain.harness.timeline.faults import read_fault_rows
 from splitbrain.harness.timeline.violation import find_fatal_line_s, violation_s
@@ -148,21 +150,23 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     test = read_test(directory)
     shrunk = shrunk_run.read_summary(directory)
     signature = signature or (shrunk.signature if shrunk else None)
-    results = results and results.with_failure_first(signature)
+    secrets = read_secrets(directory)
+    results = results and secrets.hide_in(results.with_failure_first(signature))  # an earlier release did not
     is_pruned = results is not None and not (directory / HISTORY).exists()
     history = (
         History.of_events([], HISTORY) if is_pruned else formats.read(directory, truncated_tail="drop", keyed="no")
     )
     scale = TimeScale.from_history(history)
     rows = read_fault_rows(directory, results) if results else fault_rows(read_events(directory / HISTORY) or ())
-    faults = list(map(_build_fault_period, rows))
+    faults = list(map(_build_fault_period, secrets.hide_in(rows)))
     isolation = read_isolation_level(directory)
-    example = find_counterexample(history, results, test, isolation)
+    example = secrets.hide_in(find_counterexample(history, results, test, isolation))
     spans = Spans(history, scale)
     origin = results.origin if results else None
     samples = _read_samples_by_node(directory)
     nodes = _read_node_timelines(directory, origin, samples, faults)
     data = _build_page_data(history, spans, scale, faults, example, test, nodes)
+    data.operations.texts[:] = secrets.hide_in(data.operations.texts)
     fatal_line = find_cited_line(directory, results) if results else None
     violation = _find_violation_period(directory, results, data.window)
     logs = read_log_ends(directory)
@@ -177,7 +181,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
         notes=[*_describe_run(results, test, spans, is_pruned), *_collect_notes(history, data)],
         commands=_suggest_commands(directory, results, test),
-        evidence=_render_evidence(results, example, history, data, violation, promise),
+        evidence=_render_evidence(results, example, history, data, violation, promise, secrets),
         timeline=_render_events(directory, results, signature, violation),
         tables=_build_tables(results, faults, promise),
         logs=[read_cited_excerpt(fatal_line), *logs] if fatal_line else logs,
@@ -415,6 +419,7 @@ def _render_evidence(
     data: PageData,
     violation: Period | None,
     promise: str,
+    secrets: Secrets,
 ) -> str:
     """Render the sections that explain the verdict: the first check with that verdict, then all other failures.
 
@@ -430,7 +435,7 @@ def _render_evidence(
     drawn = results.checks.get("linearizable") if sections else None
     deciding = next((name for name, check in results.checks.items() if check.verdict is results.verdict), None)
     if deciding is not None and results.verdict is not Verdict.VALID and results.checks[deciding] is not drawn:
-        sections.insert(0, _render_check(deciding, results, history, data, violation, promise))
+        sections.insert(0, _render_check(deciding, results, history, data, violation, promise, secrets))
     sections += [
         render_additional_violation(failure.reason, failure.detail, convert_or_none(failure.violation, Counterexample))
         for failure in results.further_failures
@@ -442,7 +447,13 @@ def _render_evidence(
 
 
 def _render_check(
-    name: str, results: SavedResults, history: History, data: PageData, violation: Period | None, promise: str
+    name: str,
+    results: SavedResults,
+    history: History,
+    data: PageData,
+    violation: Period | None,
+    promise: str,
+    secrets: Secrets,
 ) -> str:
     """Render the section of a check that is not valid, and that has no counterexample."""
     check = results.checks[name]
@@ -450,7 +461,7 @@ def _render_check(
         failed = [op for op in history.operations[-1000:] if not _is_answered(op)][-_MAX_FAILED_OPERATIONS:]
         scale = TimeScale.from_history(history)
         context = describe_liveness_failure(history.operations, scale, data.faults, data.nodes)
-        return render_liveness_failure(context, failed)
+        return render_liveness_failure(secrets.hide_in(context), secrets.hide_in(failed))
     context = describe_period(violation, data.faults, data.nodes) if violation else []
     label = label_check(name, promise)
     return render_failed_check(label, check.reason, check.detail, context, is_unknown=check.verdict is Verdict.UNKNOWN)

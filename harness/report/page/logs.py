@@ -8,7 +8,8 @@ from pathlib import Path
 
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
 from splitbrain.harness.safety.untrusted import node_files
-from splitbrain.harness.stored_runs.logs import CitedLine, read_lines
+from splitbrain.harness.stored_runs.lines import read_lines
+from splitbrain.harness.stored_runs.logs import CitedLine
 
 _MAX_LINES = 40
 _CONTEXT_LINES = 20

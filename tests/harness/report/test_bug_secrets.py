@@ -66,7 +66,7 @@ PROJECT = {
 
 @pytest.fixture(scope="module")
 def failed(tmp_path_factory):
-    """A directory with a run whose results quote a secret that no export has."""
+    """A directory with a run that has quoted a secret that no export has."""
     directory = tmp_path_factory.mktemp("failed")
     (directory / "adapter.py").write_text(Path(crashing_store.__file__).read_text() + ADAPTER)
     (directory / "given.json").write_text("{}")
@@ -74,7 +74,7 @@ def failed(tmp_path_factory):
     options = "--env local --nodes 1 --scenario steps.toml --time-limit 30 --rate 30 --seed 1 --directory run"
     with mock.patch.dict(os.environ, RUN_TOKEN=RUN_SECRET):
         done = run_command(directory, "run", "--system", "adapter.py:Talkative", *options.split())
-    assert (done.returncode, RUN_SECRET in done.stdout) == (1, True), done.stdout + done.stderr
+    assert (done.returncode, "$RUN_TOKEN" in done.stdout) == (1, True), done.stdout + done.stderr
     return directory
 
 

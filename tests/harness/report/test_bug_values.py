@@ -12,6 +12,7 @@ from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from unittest import mock
 from urllib.parse import quote
+from zlib import crc32
 
 import pytest
 from hypothesis import given, settings
@@ -161,7 +162,7 @@ def test_an_ordinary_word_as_a_password_garbles_nothing_and_is_not_claimed(tmp_p
     line = values.hide("kvserver has password=kvserver")
     assert (line, values.quote("/bin/kvserver"), values.needed) == ("kvserver has password=$PW", "/bin/kvserver", {})
     (tmp_path / "log").write_text(line)
-    assert values.search() == ({"log": ["PW"]}, [], [])
+    assert values.search()[:3] == ({"log": ["PW"]}, [], [])
 
 
 def assert_restored(values, directory, text, variables=None, shell="sh"):
@@ -213,7 +214,7 @@ def test_copied_code_gets_the_variables_that_it_reads(tmp_path):
         values = create(tmp_path)
         commands = values.write_file(tmp_path / "kv.py", code, is_source=True)
     assert values.needed == {"PW": MADE_UP, "TOKEN": "Made-up-too-1"}
-    assert values.search() == ({}, [], ["PW", "TOKEN"])
+    assert values.search() == ({}, [], ["PW", "TOKEN"], ["templates/kv.py.sh"])
     assert execute(values, tmp_path, [*commands, "printenv MODE"], values.needed).stdout == b"a b\n"
     assert (tmp_path / "kv.py").read_text() == code
 
@@ -226,7 +227,10 @@ def test_a_value_that_only_the_run_had_is_hidden(tmp_path, file):
     (tmp_path / file).write_text(json.dumps(record, indent=3))
     inventory = Inventory()
     inventory.add_variables([("KV_URL", f"kv://app:{quote(secret)}@db")])
-    stored = find_occurrences(tmp_path, record if file == "results.json" else {}, inventory)
+    stored = find_occurrences(tmp_path, inventory.values)
+    if file == "results.json":  # as an earlier release has noted it
+        text = f"é refused {secret}".encode()
+        stored = [Occurrence("KV_URL_PASSWORD", file, len("é refused ".encode()), len(secret.encode()), crc32(text))]
     assert create(run=tmp_path, stored=stored).hide(f"refused {secret}") == "refused $KV_URL_PASSWORD"
 
 
@@ -258,7 +262,7 @@ def search(directory, name, content):
     values = create(directory, {"PW": MADE_UP, "OTHER_PW": "Another-4242", "UNUSED_PW": "Unused-1717"})
     values.hide(f"{MADE_UP} Another-4242")
     (directory / name).write_bytes(content)
-    return values.search()
+    return values.search()[:3]
 
 
 @pytest.mark.parametrize(
@@ -276,7 +280,7 @@ def test_the_search_names_the_member_of_an_archive(tmp_path, member, shown):
 
 
 def test_the_search_covers_the_names_of_files(tmp_path):
-    assert search(tmp_path, f"{MADE_UP}.txt", b"").leaks == {"$PW.txt": ["PW"]}
+    assert search(tmp_path, f"{MADE_UP}.txt", b"")[0] == {"$PW.txt": ["PW"]}
 
 
 def test_nothing_is_claimed_if_something_cannot_be_searched(tmp_path, monkeypatch):

@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain import System
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.systems.description import describe_nodes, list_variables
+from splitbrain.harness.systems.description import describe_nodes
 
 
 class Store(System):
@@ -34,7 +34,6 @@ class Store(System):
     [
         ("reserved", "192.0.2.1:4000 192.0.2.2:4000"),
         ("loopback", "127.0.0.1:4000 127.0.0.2:4010"),
-        ("empty", ":4000 :4000"),
     ],
 )
 def test_every_node_knows_the_whole_cluster(tmp_path, addresses, peers):
@@ -55,10 +54,6 @@ def test_a_failing_method_is_named_and_does_not_affect_the_others(tmp_path):
     with pytest.raises(UsageError, match="`variables` raised ValueError"):
         node.read_variables()
     assert node.read_files()
-
-
-def test_the_list_of_variables_has_no_invented_address_and_skips_a_failing_node(tmp_path):
-    assert list_variables(Store(), ["unnumbered", "n2"], tmp_path) == [("ID", "2"), ("URL", "secret@")]
 
 
 @pytest.mark.integration

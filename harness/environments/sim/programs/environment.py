@@ -54,6 +54,7 @@ from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import defines_upgrade_command, format_commands
+from splitbrain.harness.systems.run_state import get_run_state
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
@@ -262,8 +263,14 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
     async def start(self, node: Node) -> None:
         target = self._nodes[node]
         commands, variables = await self._describe(AdapterSide.read_commands, target.location, target.is_upgraded)
+        self._note_answers(commands=commands, variables=variables)
         await self.crashes.record(node)
         target.start(commands, variables)
+
+    def _note_answers(self, **answers: object) -> None:
+        """The adapter answers in another process, but this process must hide the secrets in its answers."""
+        for method, answer in answers.items():
+            get_run_state(self._system).answers.note(method, answer)
 
     async def _inspect_node(self, name: Node) -> NodeState:
         node = self._nodes[name]
@@ -324,6 +331,7 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
     async def prepare(self, node: Node) -> None:
         target = self._nodes[node]
         files, variables, commands = await self._describe(AdapterSide.read_setup, target.location)
+        self._note_answers(files=files, variables=variables, commands=commands)
         with target.host.disk.maintenance():
             target.write_files(files)
             for command in commands:

@@ -244,3 +244,49 @@ def test_an_earlier_baseline_accepts_the_kinds_that_its_audits_left_untried(rows
     assert not earlier.accepts(rows("invalid", signature=further, legacy_signatures=(further,)), further)
     assert not current.accepts(both, further)
     assert baseline.write_baseline(tmp_path / "known.json", [both], earlier).accepts(both, further)
+
+
+HIDDEN = Signature("login", "cannot log in with $PW $PW today")
+REVEALED = Signature("login", "cannot log in with correct horse today")
+
+
+def write_as_earlier_release(accept, *rows):
+    return msgspec.structs.replace(accept(*rows), hides_secrets=False)
+
+
+def test_an_earlier_entry_with_a_secret_accepts_its_failure_and_no_other(failed, accept):
+    earlier = write_as_earlier_release(accept, failed(REVEALED))
+    assert earlier.accepts(failed(HIDDEN), HIDDEN)
+    for rule in ("cannot log out with $PW $PW today", "cannot log in with $PW today", "$PW"):
+        assert not earlier.accepts(failed(Signature("login", rule)), Signature("login", rule))
+
+
+def test_a_rewritten_baseline_loses_the_secret_and_keeps_the_note(failed, accept):
+    earlier = write_as_earlier_release(accept, failed(REVEALED))
+    noted = msgspec.structs.replace(earlier, failures=[msgspec.structs.replace(earlier.failures[0], note="#7")])
+    rewritten = accept(failed(HIDDEN), before=noted)
+    assert [(entry.signature, entry.note) for entry in rewritten.failures] == [(HIDDEN, "#7")]
+    assert rewritten.hides_secrets
+    assert accept(failed(STALE), before=noted).accepts(failed(HIDDEN), HIDDEN)
+
+
+def test_in_a_new_baseline_only_a_secret_stands_for_a_secret(failed, accept):
+    renamed = Signature("login", "cannot log in with $OTHER $OTHER today")
+    assert accept(failed(HIDDEN)).accepts(failed(renamed), renamed)
+    assert not accept(failed(HIDDEN)).accepts(failed(REVEALED), REVEALED)
+    assert not accept(failed(REVEALED)).accepts(failed(HIDDEN), HIDDEN)
+
+
+def test_a_scope_has_no_secret_and_matches_an_earlier_scope_that_has(failed, accept, monkeypatch):
+    row = failed(STALE, tuning="password=Made-up-7391,reads=local")
+    [entry] = accept(row).failures
+    assert "7391" not in entry.scope.tuning
+    monkeypatch.setenv("DB_PASSWORD", "Made-up-7391")
+    for scope in (entry.scope, msgspec.structs.replace(entry.scope, tuning=row.cell.tuning)):
+        assert scope.includes(row.cell, row.spellings)
+        assert not scope.includes(failed(STALE, tuning="password=Made-up-7391").cell, row.spellings)
+
+
+def test_a_failure_is_neither_new_nor_gone_because_its_secret_is_now_hidden(failed):
+    comparison = compare_campaigns([failed(REVEALED)], [failed(HIDDEN)])
+    assert (len(comparison.known), comparison.new, comparison.gone) == (1, [], [])

@@ -1,6 +1,6 @@
-"""Derive a part or an escaped form of a value: `printf %s "$URL" | python3 derive.py credential:0 json`.
+"""Derive a part or an escaped form of a value: `printf %s "$URL" | python3 -m support.derive credential:0 json`.
 
-A bug report leaves such texts out, and has a copy of this file to restore them. It needs only the standard library.
+A bug report leaves such texts out, and has a copy of this file to restore them.
 """
 
 from __future__ import annotations
@@ -12,62 +12,9 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
 from urllib.parse import quote, quote_plus, unquote, unquote_plus
 
-CREDENTIAL_KEY = (
-    r"(?P<key>pass(?:word|wd|phrase)|(?<![a-z])(?:pass|pwd)|requirepass|masterauth|secret"
-    r"|(?<!cluster[-_])token|(?:api|access|account|secret|private|master|encryption)[-_.]?key)"
-)
-"""The end of an option's name, as in `--db-password` or `apiKey`. A cluster token is only the cluster's name."""
-
-_QUOTED = r"""(?P<quote>["'])(?P<value>(?:\\.|(?P=quote){2}|(?!(?P=quote))[^\\\n])+)(?P=quote)"""
-_NEXT_KEY = r"[;,&][a-z][\w.-]*=|;[a-z]+(?: [a-z]+)+="
-"""What follows a value in a list without spaces: `&user=` or `;User Id=`."""
-_CREDENTIALS = (
-    # kv://app:VALUE@host, even with an unescaped `/` or `@`, but not kv://host:80/me@home
-    r"""://[^\s:/"'\[]*:(?!\d+[/,"'])(?P<value>(?:(?!://|",)\S){1,2000}?)"""
-    r"""@(?=[\w.:%${}\[\]-]*(?:[/?,;"'][^\s@]*)?(?:\s|$|://))""",
-    r"""://[^\s:/"']*:(?P<value>[^\s/"@]+)@""",  # the same, with another `@` later in the word
-    r"://(?P<value>[\w-]{16,})@",  # https://VALUE@host
-    r"\w:(?P<value>[^\s:]+)@(?:tcp|unix)\(",  # app:VALUE@tcp(host)
-    r"""(?<!\S)(?:-u|--user|--auth)[ =]['"]?[a-z][\w.-]*:(?P<value>[^\s'"]+)""",  # --user app:VALUE
-    # A single letter means a password only to some programs: mysql -pVALUE, redis-cli -a VALUE
-    r"""\b(?:(?:mysql|mariadb)[\w-]* (?:\S+ ){0,30}?(?-i:-p)|-cli (?:\S+ ){0,30}?-a )['"]?(?P<value>[^\s'"]+)""",
-    r"\b(?-i:Bearer|Basic) (?P<value>(?![a-z]+(?:\s|$))[\w.~+/-]{8,}=*)",  # Bearer VALUE
-    rf"""{CREDENTIAL_KEY}[= ]'(?P<value>(?:'"'"'|'\\''|[^'\n])+)'(?!\S)""",  # --password 'VAL'"'"'UE'
-    rf"""{CREDENTIAL_KEY}["']?[ \t]*[=:][ \t]*{_QUOTED}""",  # "password": "VALUE"
-    rf"(?:{CREDENTIAL_KEY}|identified by)[ \t]+{_QUOTED}",  # PASSWORD 'VALUE'
-    rf"""["']--[\w.-]*{CREDENTIAL_KEY}["'],\s*{_QUOTED}""",  # "--password", "VALUE"
-    rf"""[?&][\w.-]*{CREDENTIAL_KEY}=(?P<value>[^\s&#"']+)""",  # ?password=VALUE&
-    rf"""{CREDENTIAL_KEY}=(?P<value>[^\s"'=]\S*?)(?={_NEXT_KEY}|["';,]*(?:\s|$))""",  # password=VALUE;user=app
-    rf"""(?<![\w-])--?[\w.-]*{CREDENTIAL_KEY} +(?P<value>[^\s"'-][^\s"']*)""",  # --password VALUE
-    rf"""^[ \t]*[\w.-]*{CREDENTIAL_KEY}(?: *[=:] +|[ \t]+)(?P<value>[^\s"']\S*)(?=\s*$| +#)""",  # password: VALUE
-    rf"{CREDENTIAL_KEY}>(?P<value>[^<\n]+)</",  # <password>VALUE</password>
-    rf"{CREDENTIAL_KEY}</name>\s*<value>(?P<value>[^<\n]+)</",  # <name>db.password</name><value>VALUE</value>
-    rf"{CREDENTIAL_KEY}: *[|>][+-]?\r?\n +(?P<value>\S+)",  # `secret: |`, and VALUE in the next line
-    r"\b(?:set)?user \S+ (?:on|off|reset) (?:\S+ ){0,8}?>(?P<value>[^\s\"'>/&][^\s\"']*)",  # user app on >VALUE
-    rf"""auth ?=? ?\([^,()\n]{{1,80}}, *{_QUOTED}\)""",  # auth=("app", "VALUE")
-)
-
-
-class Credential(NamedTuple):
-    """A password or the like at `start` in a text. `key` is what the text calls it."""
-
-    start: int
-    text: str
-    key: str
-
-
-def find_credentials(text: str) -> list[Credential]:
-    """Return the credentials in URLs, options and configuration files, from left to right."""
-    by_start: dict[int, Credential] = {}
-    for pattern in _CREDENTIALS:
-        for match in re.finditer(pattern, text, re.IGNORECASE | re.MULTILINE):
-            start = match.start("value")
-            key = match.groupdict().get("key") or "password"
-            by_start.setdefault(start, Credential(start, match["value"], key))
-    return sorted(by_start.values())
+from .credentials import find_credentials
 
 
 def _escape_json(text: str) -> str:

@@ -1,0 +1,88 @@
+"""Hide secrets where the logs and errors of a run leave it: in its results, its notices and its exceptions.
+
+Rows, signatures and the reports of campaigns are all made from the results, so they need no care of their own. The raw
+files of the run stay as they are. The run notes where they have secrets, so that `stored_runs.secrets` can hide these
+from whatever quotes the files later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness.checks.results import Results
+from splitbrain.harness.definition.builder import format_command
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.failures.signature import plain_words, without_details
+from splitbrain.harness.safety.hiding import Secrets, list_strings, select_secrets
+from splitbrain.harness.safety.inventory import Inventory
+from splitbrain.harness.safety.matching import Value
+from splitbrain.harness.safety.secrecy import MIN_SECRET_LENGTH
+from splitbrain.harness.store import SECRET_PLACES, Say, save
+from splitbrain.harness.stored_runs.occurrences import find_occurrences
+from splitbrain.harness.stored_runs.secrets import list_public_texts
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.run_state import get_run_state
+from splitbrain.harness.systems.values import gather_run_values
+
+
+class RunSecrets:
+    """The secrets of a run in the directory `run`. They grow as the adapter describes its nodes."""
+
+    def __init__(self, test: Test, system: System, run: Path) -> None:
+        self._test = test
+        self._system = system
+        self._run = run
+        self._gathered: tuple[int, Inventory, Secrets] | None = None
+
+    def find(self) -> Secrets:
+        """Return the secrets that are known by now."""
+        return self._gather()[1]
+
+    def hide_in_notices(self, say: Say) -> Say:
+        return lambda notice: say(self.find().hide(notice))
+
+    def hide_in_results(self, results: Results) -> Results:
+        """Return the results without secrets, and with the places at which the run's files have them."""
+        inventory, _ = self._gather()
+        texts = list(dict.fromkeys(list_strings(msgspec.to_builtins(results))))
+        for text in texts:
+            inventory.add_output(text)
+        secrets = select_secrets(inventory.values, list_public_texts(self._run, results))
+        quoted = dict.fromkeys(found.value for text in texts for found in secrets.find(text))
+        hidden = Secrets([*secrets.values, *_list_remains_in_signatures(quoted)]).hide_in(results)
+
+        # A bug report also leaves out what is merely private.
+        located = inventory.values if results.failed_checks else secrets.values
+        return msgspec.structs.replace(hidden, variables=find_occurrences(self._run, located) or msgspec.UNSET)
+
+    @contextmanager
+    def hiding_errors(self) -> Iterator[None]:
+        """Hide the secrets in any exception that ends the run, and note where its logs have them."""
+        try:
+            yield
+        except BaseException as error:
+            self.find().hide_in_error(error)
+            if occurrences := find_occurrences(self._run, self.find().values):
+                with suppress(EnvironmentFailure):  # the first error matters more
+                    save(self._run / SECRET_PLACES, occurrences)
+            raise
+
+    def _gather(self) -> tuple[Inventory, Secrets]:
+        count = len(get_run_state(self._system).answers)
+        if self._gathered is None or self._gathered[0] != count:
+            test = self._test
+            inventory = gather_run_values(self._system, test.nodes, self._run, test.client or None)
+            public = [format_command(test), str(self._run.absolute())]
+            self._gathered = count, inventory, select_secrets(inventory.values, public)
+        return self._gathered[1:]
+
+
+def _list_remains_in_signatures(values: Iterable[Value]) -> list[Value]:
+    """Return what is left of each value in a signature, which drops the digits and symbols of a message."""
+    remains = (value._replace(text=reduce(value.text)) for value in values for reduce in (plain_words, without_details))
+    return [value for value in remains if len(value.text) >= MIN_SECRET_LENGTH]

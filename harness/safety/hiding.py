@@ -1,0 +1,188 @@
+"""Replace secrets by their names, such as `$DB_PASSWORD`, in texts and in the records that reports are made from."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Iterable, Iterator, Mapping
+from enum import Enum
+from functools import lru_cache
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+
+from splitbrain.harness.safety.inventory import Inventory, find_printed_credentials
+from splitbrain.harness.safety.matching import Match, Matcher, Value
+from splitbrain.harness.safety.placeholders import FREE_TEXT_OPTIONS
+from splitbrain.harness.safety.portable.credentials import find_credentials
+from splitbrain.harness.safety.secrecy import Secrecy, looks_random
+
+T = TypeVar("T")
+
+_VOCABULARY_FIELDS = frozenset(
+    {"kind", "status", "name", "topic", "outcome", "if_failed", "f", "process", "node", "nodes", "role", "leaders"}
+    | {"fault", "asked", "lasting", "steps", "layers", "profile", "clock", "log", "checks", "deciding_check", "used_by"}
+    | {"model", "level", "strongest", "rules_out", "engine", "lane", "lanes", "source", "destination"}
+)
+"""The fields whose words are read by code. They keep a word such as `kill`, even if that is also a password."""
+_SIGNATURE_FIELDS = ("rule", "legacy_rule")
+"""These keep their number of words, so that they can be compared with a signature that still has the secret."""
+
+
+class Replacement(NamedTuple):
+    """A stretch of a text that has a secret."""
+
+    start: int
+    end: int
+    value: Value
+
+
+class Secrets:
+    """The secrets to hide: these values, and whatever a text itself calls a password or the like."""
+
+    def __init__(self, values: Iterable[Value] = ()) -> None:
+        self.values = list(values)
+        self._matcher = Matcher(self.values)
+
+    def find(self, text: str) -> list[Replacement]:
+        """Return the stretches to replace, from left to right. They may overlap."""
+        found = [
+            Replacement(match.start, match.end, match.value)
+            for match in self._matcher.find_all(text)
+            if match.value.secrecy is not Secrecy.WORD or _is_credential(text, match)
+        ]
+        if credentials := find_printed_credentials(text):
+            # A known value has the better name, and its end is certain.
+            starts = {replacement.start for replacement in found}
+            found += [
+                Replacement(
+                    each.start, each.end, Value(re.sub(r"\W", "_", each.key.upper()), each.text, Secrecy.CERTAIN)
+                )
+                for each in credentials
+                if each.start not in starts
+            ]
+        return sorted(found, key=lambda replacement: (replacement.start, -replacement.end))
+
+    def hide(self, text: str) -> str:
+        return replace_secrets(text, self.find(text))
+
+    def hide_command(self, command: str) -> str:
+        """Return a command line that is still quoted as by `shlex.join`."""
+        if not self.find(command):
+            return command
+        try:
+            return shlex.join(map(self.hide, shlex.split(command)))
+        except ValueError:
+            return self.hide(command)
+
+    def hide_in(self, record: T) -> T:
+        """Return a copy of a struct, a list or a mapping, with the secrets hidden in every string at any depth."""
+        hidden: T = self._hide_in(record, is_vocabulary=False)
+        return hidden
+
+    def hide_in_error(self, error: BaseException) -> None:
+        """Change the message of an exception, and the messages of its causes."""
+        chain: list[BaseException] = []
+        cause: BaseException | None = error
+        while cause is not None and not any(cause is earlier for earlier in chain):
+            chain.append(cause)
+            cause.args = self.hide_in(cause.args)
+            cause = cause.__cause__ or cause.__context__
+
+    def _hide_in(self, item: Any, *, is_vocabulary: bool) -> Any:  # noqa: ANN401 - any part of a record
+        if isinstance(item, str) and not isinstance(item, Enum):
+            found = [each for each in self.find(item) if not is_vocabulary or looks_random(each.value.text)]
+            return replace_secrets(item, found) if found else item
+        if isinstance(item, msgspec.Struct):
+            fields = {name: self._hide_field(name, getattr(item, name)) for name in item.__struct_fields__}
+            return msgspec.structs.replace(item, **fields)
+        if isinstance(item, Mapping):
+            keys = (self._hide_in(key, is_vocabulary=True) for key in item)
+            return {
+                key: self._hide_in(part, is_vocabulary=False) for key, part in zip(keys, item.values(), strict=True)
+            }
+        if isinstance(item, tuple) and hasattr(item, "_fields"):
+            return item._make(map(self._hide_field, item._fields, item))  # type: ignore[attr-defined]  # a NamedTuple
+        if isinstance(item, list | tuple | frozenset):
+            return type(item)(self._hide_in(part, is_vocabulary=is_vocabulary) for part in item)
+        return item
+
+    def _hide_field(self, name: str, item: object) -> object:
+        if name == "command" and isinstance(item, str):
+            return self.hide_command(item)
+        if name in _SIGNATURE_FIELDS and isinstance(item, str):
+            return replace_secrets(item, _split_into_words(item, self.find(item)))
+        return self._hide_in(item, is_vocabulary=name in _VOCABULARY_FIELDS)
+
+
+def replace_secrets(text: str, replacements: Iterable[Replacement]) -> str:
+    parts = []
+    position = 0
+    for start, end, value in replacements:
+        if end > position:
+            parts += [text[position:start], f"${value.name}"]
+            position = end
+    return "".join([*parts, text[position:]])
+
+
+def _split_into_words(text: str, replacements: Iterable[Replacement]) -> Iterator[Replacement]:
+    for start, end, value in replacements:
+        for word in re.finditer(r"\S+", text[start:end]):
+            yield Replacement(start + word.start(), start + word.end(), value)
+
+
+def _is_credential(text: str, match: Match) -> bool:
+    return any(credential.start == match.start for credential in find_credentials(text))
+
+
+def list_strings(data: object) -> Iterator[str]:
+    """Yield the strings in plain data, including its keys."""
+    if isinstance(data, str):
+        yield data
+    elif isinstance(data, Mapping):
+        yield from list_strings(list(data.items()))
+    elif isinstance(data, list | tuple):
+        for item in data:
+            yield from list_strings(item)
+
+
+def select_secrets(values: Iterable[Value], public_texts: Iterable[str]) -> Secrets:
+    """Return the values to hide in the reports of a run, which hide less than a bug report for strangers does.
+
+    A value whose name does not give it away must look random. Even then it stays if it is a part of a public text, as
+    the hash of a commit may be a part of the system's version.
+    """
+    public = "\0".join(public_texts)
+
+    def must_hide(value: Value) -> bool:
+        if value.secrecy is Secrecy.POSSIBLE:
+            return looks_random(value.text) and value.text not in public
+        return value.secrecy is not Secrecy.PERSONAL
+
+    return Secrets(filter(must_hide, values))
+
+
+def find_given_secrets(client: str | msgspec.UnsetType | None = None, tuning: str | None = None) -> Secrets:
+    """Return the secrets that are known without a run: those of the shell, and of a test's options."""
+    return _find_given_secrets(frozenset(os.environ.items()), client or None, tuning or None)
+
+
+@lru_cache(maxsize=256)
+def _find_given_secrets(shell: frozenset[tuple[str, str]], client: str | None, tuning: str | None) -> Secrets:
+    inventory = Inventory()
+    inventory.add_variables(sorted(shell))
+    inventory.add_options(client, tuning)
+    # A value that merely may be a secret is often a path or a name that the user needs to see.
+    return Secrets(inventory.select(Secrecy.WORD, Secrecy.CERTAIN))
+
+
+def hide_options_in_json(document: bytes) -> bytes:
+    """Return JSON without the secrets in the options of tests, wherever it has these."""
+
+    def hide(field: re.Match[bytes]) -> bytes:
+        name, text = field["name"].decode(), msgspec.json.decode(field["text"], type=str)
+        return b'"%s":%s' % (field["name"], msgspec.json.encode(find_given_secrets(**{name: text}).hide(text)))
+
+    names = "|".join(FREE_TEXT_OPTIONS).encode()
+    return re.sub(rb'(?<=[{,])"(?P<name>%s)":(?P<text>"(?:\\.|[^"\\])*")' % names, hide, document)
