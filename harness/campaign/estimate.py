@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 from statistics import fmean, median
@@ -13,7 +13,10 @@ import msgspec
 from splitbrain.harness.campaign.create import resolve_defaults, validate_cells
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan.schema import Plan
+from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import MIXED, MIXED_RATES, Options
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.nemesis.option import is_exploring
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, read_timeouts
 from splitbrain.harness.run.wrapper import estimate_wall_s
 from splitbrain.harness.stored_runs import catalogue as catalogue
@@ -28,6 +31,17 @@ _GUESSED_PROGRAM_SPEED = 20.0
 _GUESSED_PROGRAM_OPERATIONS_PER_S = 200.0
 _GUESSED_PROGRAM_STARTUP_S = 2.0
 """Simulated programs take time to start, for their timers, and above all for each operation."""
+
+# These figures of a preload were measured on two cores, with the built-in Raft and with Redis.
+_SIM_OPERATIONS_PER_S = 4000.0
+_REAL_OPERATIONS_PER_S = 1600.0
+_DRAWN_KEYS = 3000
+"""How many keys a profile of `explore` writes in the time that it has for a preload."""
+_BASE_OPERATIONS_PER_KEY = 2
+"""The operations on a preloaded key that do not grow with the number of nodes."""
+_READS_OF_EVERY_COPY = 4
+"""How often each node is asked for a key if the run looks at every copy. Otherwise it is asked once."""
+_MAX_SAMPLED_SEEDS = 200
 
 
 class CellEstimate(msgspec.Struct, frozen=True):
@@ -65,9 +79,14 @@ def estimate_campaign(plan: Plan, store: Path, shard: tuple[int, int]) -> Estima
     cells = [resolve_defaults(cell, plan, cell.env) for cell in expand_cells(plan)]
     validate_cells(cells, plan.names_faults)
     jobs = select_shard(expand_jobs(cells, expand_seeds(plan, random.Random(0)), ()), *shard)[: plan.budget.runs]
-    counts = Counter(job.number for job in jobs)
+    seeds = defaultdict(list)
+    for job in jobs:
+        seeds[job.number].append(job.seed)
     measured = _load_durations(store, cells)
-    estimates = [_estimate_cell(cell, counts[number], measured.get(cell, [])) for number, cell in enumerate(cells)]
+    estimates = [
+        _estimate_cell(cell, seeds[number], measured.get(cell, []), plan.names_faults)
+        for number, cell in enumerate(cells)
+    ]
     seconds = sum(cell_estimate.runs * cell_estimate.seconds_each for cell_estimate in estimates) / plan.parallelism
     return Estimate(len(jobs), plan.parallelism, min(seconds, plan.budget.wall_s or seconds), estimates)
 
@@ -81,8 +100,25 @@ def _load_durations(store: Path, cells: Sequence[Cell]) -> dict[Cell, list[float
     return {cell: [row.seconds for row in cell_rows if row.seconds] for cell, cell_rows in rows.items()}
 
 
-def _estimate_cell(cell: Cell, runs: int, seconds: Sequence[float]) -> CellEstimate:
-    """Estimate the duration of one run as the median of the earlier `seconds`, or else from the cell's time limit.
+def _estimate_cell(cell: Cell, seeds: Sequence[int], earlier_s: Sequence[float], names_faults: bool) -> CellEstimate:
+    """Estimate the mean duration of the runs with these seeds, from the median of earlier runs if there are any."""
+    options = Options(**cell.to_options(names_faults))
+    # Only under `explore` does the preload depend on the seed.
+    sample = seeds[: _MAX_SAMPLED_SEEDS if is_exploring(cell.nemesis) else 1]
+    tests = [define(options, seed, given=["nodes"]) for seed in sample]
+    named_s = sum(
+        _guess_preload_s(test, test.preload) for test in tests if test.preload and not test.crashes_first_start
+    )
+    drawn_s = sum(_guess_preload_s(test, _DRAWN_KEYS) for test in tests if test.draws_preload)
+
+    sample_size = max(len(tests), 1)
+    seconds = median(earlier_s) if earlier_s else _guess_run_s(cell) + named_s / sample_size
+    seconds += drawn_s / sample_size  # so few runs draw a preload that a median does not show it
+    return CellEstimate(str(cell), len(seeds), round(seconds, 3), len(earlier_s))
+
+
+def _guess_run_s(cell: Cell) -> float:
+    """Return how long a run takes without a preload, by the cell's time limit.
 
     A user who raises the startup or the recovery timeout expects the system to need most of the increase.
     """
@@ -99,4 +135,15 @@ def _estimate_cell(cell: Cell, runs: int, seconds: Sequence[float]) -> CellEstim
             + limit / _GUESSED_PROGRAM_SPEED
             + limit * rate / _GUESSED_PROGRAM_OPERATIONS_PER_S
         )
-    return CellEstimate(str(cell), runs, round(median(seconds) if seconds else guess, 3), len(seconds))
+    return guess
+
+
+def _guess_preload_s(test: Test, key_count: int) -> float:
+    """Return how long it takes to write that many keys and, which takes longer, to read them through every node."""
+    reads_per_node = _READS_OF_EVERY_COPY if test.profile or test.closing_faults else 1
+    operations = key_count * (_BASE_OPERATIONS_PER_KEY + reads_per_node * len(test.nodes))
+    if test.simulates_programs:
+        return operations / _GUESSED_PROGRAM_OPERATIONS_PER_S
+    if test.simulates_raft:
+        return operations / _SIM_OPERATIONS_PER_S
+    return estimate_wall_s(test.environment, operations / _REAL_OPERATIONS_PER_S)
