@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -17,6 +16,7 @@ from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import ScheduledOperation
+from splitbrain.harness.nodes.proxies import ignore_proxies as ignore_proxies
 from splitbrain.harness.nodes.timeouts import read_timeouts
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.environment import create_environment
@@ -158,8 +158,3 @@ def settle_timeouts(test: Test, system: System) -> Test:
                 problem = f"{name}_s is a read-only property, so it cannot be set to {value:g}"
                 raise UsageError(f"--system {system.name}: {problem}; assign it in `__init__` instead") from None
     return test.with_timeouts(timeouts)
-
-
-def ignore_proxies() -> None:
-    """Let clients connect directly: nodes are never behind a proxy."""
-    os.environ |= dict.fromkeys(("no_proxy", "NO_PROXY"), "*")

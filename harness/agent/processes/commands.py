@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from ..variables import merge_variables
 from .exec_supervisor import CommandResult
 from .pid_file import Process, ProcessError
 from .tree import supervisor_variables
@@ -41,7 +42,8 @@ class NodeCommands:
             (self._root / name).mkdir(parents=True)
         except FileExistsError:
             return
-        request = {"command": command, "variables": {**os.environ, **variables}, "stdin": stdin, "timeout_s": timeout_s}
+        merged = merge_variables(os.environ, variables)
+        request = {"command": command, "variables": merged, "stdin": stdin, "timeout_s": timeout_s}
         child = subprocess.Popen(
             [sys.executable, "-P", "-m", f"{__package__}.exec_supervisor", self._root / name / _RESULT_FILE],
             stdin=subprocess.PIPE,

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from ..measurements import ProcessCounts, ProcessExit
+from ..variables import merge_variables
 from .pid_file import Process, wait_until
 from .procfs import ProcessState, descendants, read_process_state
 
@@ -163,12 +164,11 @@ class NodeTree(NodeProcess):
             start_new_session=True,
         )
         self._supervisor.adopt(supervisor)
-        environment = {**os.environ, **variables}
         request = {
             "record": str(self._exits_file),
             "orphans": str(self._orphan_exits_file),
             "command": command,
-            "variables": environment,
+            "variables": merge_variables(os.environ, variables),
             "output": str(output),
         }
         assert supervisor.stdin is not None

@@ -17,6 +17,7 @@ from typing import TypeVar
 
 from splitbrain.harness.agent.deadline import Deadline, scale_to_load, watch_process
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.proxies import read_user_variables
 
 T = TypeVar("T")
 _CANCEL_WAIT_S = 10.0
@@ -109,6 +110,7 @@ async def run_program(*command: str, deadline_s: float, stdin: str = "") -> str:
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
+            env=read_user_variables(),  # a download may need the user's proxy
             start_new_session=True,
         )
     except OSError as error:

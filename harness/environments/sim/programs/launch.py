@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from splitbrain.harness.agent import libc
+from splitbrain.harness.agent.variables import merge_variables
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.sim.programs.channel import Channel
 from splitbrain.harness.environments.sim.programs.command import PythonCommand
@@ -84,7 +85,7 @@ class Launcher:
         self._directories = directories
         self._addresses = dict(addresses)
         self._descriptors = [os.open(directory, os.O_RDONLY | os.O_DIRECTORY) for directory in directories]
-        self._inherited = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+        self._inherited = merge_variables(os.environ, {})
         self._environ_file = create_environ_file(self._inherited)
         self._preloads: dict[object, Sequence[str]] = {}
 
