@@ -425,6 +425,7 @@ def test_a_run_prints_only_progress_without_storing_it():
         *("run/launch.py:_run_again", "environments/real/tasks.py:report_progress"),
         *("compose/running/readiness.py:find_wait", "compose/running/environment.py:restart_exited"),
         *("environments/docker/base_image.py:_bootstrap", "environments/docker/node_image.py:ensure_node_image"),
+        "environments/docker/base_image.py:_pull",
         *("vm/host.py:_follow", "vm/cache.py:_build_entry", "vm/image.py:_build", "vm/tools.py:_unpack"),
         # The removal of what other runs have left.
         *("environments/docker/environment.py:_remove_abandoned", "environments/docker/environment.py:reclaim"),
@@ -613,3 +614,41 @@ def test_patterns_are_compiled_when_they_are_first_used():
 
 def test_functions_fit_on_a_screen():
     assert [(where, lines) for where, lines in functions() if lines > MAX_FUNCTION_LINES] == []
+
+
+LAUNCHING_FOLDERS = ("agent", "clients", "compose", "environments", "vm")
+OWN_PROGRAMS = {
+    "agent/launcher/probe.py:_try_daemon",
+    "agent/processes/tree.py:supervisor_variables",
+    "compose/model/values.py",
+    "compose/running/environment.py:_call_compose",
+    "environments/local/namespaces.py",
+    "environments/sim/programs/virtual_kernel/fork_server.py",  # its variables are those that the launcher has sent
+    "vm/needs.py",
+}
+"""The files and functions that copy all variables for something other than a node or a client."""
+
+
+def test_a_node_inherits_variables_only_through_one_function():
+    def copies_variables(node):
+        if isinstance(node, ast.Dict):
+            copied = [value for key, value in zip(node.keys, node.values, strict=True) if key is None]
+            return "os.environ" in map(ast.unparse, copied)
+        if isinstance(node, ast.BinOp):
+            return "os.environ" in map(ast.unparse, (node.left, node.right))
+        return is_call_of(node, "dict", "copy", "items") and re.fullmatch(
+            r"dict\(os\.environ.*|os\.environ\.\w+\(\)", ast.unparse(node)
+        )
+
+    places = find_functions(LAUNCHING_FOLDERS, copies_variables)
+    assert {place for place in places if not {place, place.partition(":")[0]} & OWN_PROGRAMS} == set()
+
+
+def test_no_container_with_a_network_gets_the_proxies_of_docker():
+    def gets_proxies(node):
+        if not is_call_of(node, "create", "run") or not ast.unparse(node.func).startswith("client.containers."):
+            return False
+        keywords = set(map(ast.unparse, node.keywords))
+        return not keywords & {"use_config_proxy=False", "network_mode='none'"}
+
+    assert find_functions(["."], gets_proxies) == set()

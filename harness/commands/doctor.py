@@ -15,7 +15,6 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
-from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from typing import TYPE_CHECKING, Annotated
 
@@ -28,12 +27,15 @@ from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.docker import engine
+from splitbrain.harness.environments.docker.cgroups import find_cgroup_obstacles
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import NAME as NODE_IMAGE
 from splitbrain.harness.environments.docker.resources import FUSE_DEVICE, NO_FUSE, run_labels
 from splitbrain.harness.environments.local.users import open_user_namespace
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.capabilities import Capability
+from splitbrain.harness.nodes.libraries import find_mismatch
 from splitbrain.harness.run.environment import choose, why_unavailable
 from splitbrain.harness.vm import machine, tools
 
@@ -124,6 +126,8 @@ def _probe_python() -> str:
 
 
 def _probe_package(name: str) -> str:
+    if mismatch := find_mismatch(name):
+        raise Missing(*mismatch)
     try:
         return version(name)
     except PackageNotFoundError as error:
@@ -251,11 +255,13 @@ def _probe_free_disk() -> str:
 def _require_engine() -> DockerEngine:
     """Return the Docker engine. Raises `Missing` if it does not respond, or if the Docker SDK is not installed."""
     try:
-        import_module("docker.errors")  # a folder `docker` can be imported as well, but has no such module
+        engine.require_usable()
     except ImportError as error:
         raise Missing("unknown without the Docker SDK", "install the Docker SDK first") from error
-    if engine.why_unavailable() is not None:
-        raise Missing("none answers")
+    except engine.NoAnswer as error:
+        raise Missing("none answers") from error
+    except engine.EngineUnusable as error:
+        raise Missing(error.problem, error.remedy) from error
     return DockerEngine()
 
 
@@ -270,6 +276,17 @@ def _probe_engine() -> str:
         return f"engine {reply['Version']}, API {reply['ApiVersion']}"
 
     return _query_engine("ask for its version", ask)
+
+
+def _probe_cgroups() -> str:
+    def ask(client: DockerClient) -> str:
+        info = client.info()
+        driver = f"driver {info.get('CgroupDriver')}"
+        if reason := find_cgroup_obstacles(info, has_whole_containers=False).get(Capability.CPU_QUOTA):
+            raise Missing(f"{driver}, without CPU quotas", reason)
+        return driver
+
+    return _query_engine("ask for its features", ask)
 
 
 def _find_node_image(client: DockerClient) -> str:
@@ -337,6 +354,12 @@ CHECKS = (
     ),
     Requirement(
         "NET_ADMIN in containers", "partitions with --env docker", "checked once the image exists", _probe_net_admin
+    ),
+    Requirement(
+        "cgroups of containers",
+        "--nemesis slow:quota, and pause for an image, with --env docker",
+        "checked once an engine answers",
+        _probe_cgroups,
     ),
     Requirement("user namespaces", "--env local", "allow them to this user, or run as root", _probe_user_namespaces),
     Requirement(

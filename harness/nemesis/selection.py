@@ -97,7 +97,8 @@ def select_possible_faults(
         lacking |= {kind: obstacles[label] for kind in needed if (label := f"{spec.name}:{kind}") in obstacles}
         kinds = tuple(kind for kind in needed if kind not in lacking)
         if lacking and spec.named and (not kinds or "kind" in spec.given):
-            reason, *_ = lacking.values()
+            # An obstacle is the better reason, because the user can remove it.
+            reason, *_ = sorted(lacking.values(), key=lambda reason: reason not in obstacles.values())
             raise UsageError(f"--nemesis {format_spec(spec)}: not possible: {reason}")
         if not has_leader and (target := find_target(fault_type(spec.name), spec.given)) in LEADER_OPTIONS:
             raise UsageError(f"--nemesis {format_spec(spec)}: not possible: the system reports no {target}")

@@ -53,6 +53,24 @@ async def select_session_faults(session: Session) -> tuple[Sequence[RecurringFau
     return faults, skipped | list_unexplored(test)
 
 
+def require_engine_support(test: Test) -> None:
+    """Raise `UsageError` if the user named a fault that the test's Docker Engine cannot inject. Starts nothing."""
+    if test.environment not in ("docker", "attach"):
+        return
+    from splitbrain.harness.environments.docker import cgroups, engine  # simulated runs need no asyncio
+
+    system = test.system_class
+    has_whole_containers = test.environment == "attach" or bool(system.image or test.fixed_nodes)
+    obstacles = cgroups.find_cgroup_obstacles(engine.read_info(), has_whole_containers)
+    if not obstacles:
+        return
+    # Whatever else is lacking shows only once the nodes are set up.
+    capabilities = frozenset(Capability)
+    if has_whole_containers:
+        capabilities -= {Capability.SLOW}
+    select_run_faults(test, system, test.environment, capabilities, obstacles)
+
+
 def select_run_faults(
     test: Test,
     system: System | type[System],

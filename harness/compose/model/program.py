@@ -7,7 +7,7 @@ import json
 import os
 import shutil
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from splitbrain.harness.agent.deadline import Deadline, run_patiently, scale_to_load
 from splitbrain.harness.environments.real.tasks import wait_for_result
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.nodes.proxies import read_user_variables
 from splitbrain.harness.nodes.tether import kill_group, tether
 from splitbrain.harness.safety.escape import short
 
@@ -88,16 +89,23 @@ def _repair(service: Model) -> None:
 
 
 async def call(
-    name: str, model: Model, directory: Path, arguments: Sequence[str], timeout_s: float, grace_s: float = 0
+    name: str,
+    model: Model,
+    directory: Path,
+    arguments: Sequence[str],
+    variables: Mapping[str, str],
+    timeout_s: float,
+    grace_s: float = 0,
 ) -> None:
     """Run a command of Compose on the project with this name and model. Raises `EnvironmentFailure`.
 
-    If the caller is cancelled, Compose gets `grace_s` to finish. The model may have secrets, so no file gets it.
+    `variables` are all those of Compose itself. If the caller is cancelled, Compose gets `grace_s` to finish. The model
+    may have secrets, so no file gets it.
     """
     options = ["--ansi", "never", "--project-name", name, "--project-directory", str(directory), "--file", "-"]
     command, keywords = tether([*find_program(), *options, *arguments])
     process = await asyncio.create_subprocess_exec(
-        *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **keywords
+        *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=variables, **keywords
     )
     escaped = json.dumps(model).replace("$", "$$")  # or Compose would expand variables a second time
     finished = asyncio.create_task(process.communicate(escaped.encode()))
@@ -127,7 +135,7 @@ class _Reply(NamedTuple):
 
 def _query(command: Sequence[str]) -> _Reply:
     try:
-        done = run_patiently(command, _QUERY_TIMEOUT_S, encoding="utf-8")
+        done = run_patiently(command, _QUERY_TIMEOUT_S, encoding="utf-8", env=read_user_variables())
     except (OSError, subprocess.TimeoutExpired) as error:
         return _Reply(None, "", str(error))
     return _Reply(done.returncode, done.stdout, done.stderr)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import sys
 from collections.abc import Collection, Sequence
@@ -14,6 +13,7 @@ from pathlib import Path
 from splitbrain.harness.compose.model.expansion import expand_hooks
 from splitbrain.harness.compose.model.program import Model, read_model
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nodes.proxies import read_user_variables
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.safety.escape import short, terminal
 
@@ -69,7 +69,8 @@ class Project:
         text = "\n".join(file.read_text(encoding="utf-8", errors="replace") for file in self.files)
         names = set(re.findall(r"(?<!\$)\$\{?(\w+)", text))  # `$TAG` or `${TAG}`, but not the escaped `$$TAG`
         names -= {"PWD", "HOME"}  # these differ between checkouts of the same project
-        return {name: os.environ[name] for name in sorted(names) if name in os.environ}
+        variables = read_user_variables()
+        return {name: variables[name] for name in sorted(names) if name in variables}
 
     def with_services(self, names: Collection[str]) -> Project:
         """Return the project with these services too, if they belong to inactive profiles. Raises `UsageError`."""

@@ -123,6 +123,7 @@ def run_in_network(client: DockerClient, name: str, agent: str, command: Sequenc
         labels=details["Config"]["Labels"],
         network_mode=f"container:{name}",
         cap_drop=["ALL"],
+        use_config_proxy=False,
     )
     try:
         status, output, errors = containers.run_to_completion(client, reader, scale_to_load(_READ_TIMEOUT_S))

@@ -7,6 +7,7 @@ The network and the agents are those of any `docker` run, and everything has the
 from __future__ import annotations
 
 import dataclasses
+import os
 import posixpath
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from ipaddress import IPv4Network
@@ -24,6 +25,7 @@ from splitbrain.harness.compose.model.mounts import Storage
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.model.services import describe_node, describe_service, prepend_launcher
 from splitbrain.harness.compose.model.startup import Dependencies, ServiceExited, is_restarted
+from splitbrain.harness.compose.model.values import read_variable
 from splitbrain.harness.compose.running import calls
 from splitbrain.harness.compose.running.clients import ServiceClients
 from splitbrain.harness.compose.running.containers import ServiceContainers
@@ -50,7 +52,9 @@ from splitbrain.harness.environments.base import (
 )
 from splitbrain.harness.environments.docker import containers, resources
 from splitbrain.harness.environments.docker.base_image import require_image
+from splitbrain.harness.environments.docker.logins import restrict_config
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
+from splitbrain.harness.environments.docker.variables import override_variables
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.timeouts import describe_setting
@@ -416,8 +420,24 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         )
 
     async def _call_compose(self, *arguments: str) -> None:
+        """Run a command that creates or starts services. It needs no login, since the engine has their images."""
+        services = {name: self._complete_variables(service) for name, service in self._model["services"].items()}
+        model = {**self._model, "services": services}
         directory = self._project.file.parent
-        await program.call(self._run_name, self._model, directory, arguments, _COMPOSE_TIMEOUT_S, _GRACE_S)
+        with restrict_config(images=(), has_proxies=False) as config:
+            variables = {**os.environ, "DOCKER_CONFIG": str(config)}
+            await program.call(self._run_name, model, directory, arguments, variables, _COMPOSE_TIMEOUT_S, _GRACE_S)
+
+    def _complete_variables(self, service: Model) -> Model:
+        """Return the service with the variables that remove its image's proxies."""
+        written = service.get("environment", {})
+        chosen = {name: value for name, value in written.items() if value is not None}
+        overrides = override_variables(self._image_details[service["image"]], chosen)
+        for name, value in overrides.items():
+            # Compose would fill in a variable without a value from the shell or from `.env`.
+            if value is None and read_variable(self._project, name):
+                overrides[name] = ""
+        return {**service, "environment": {**written, **overrides}}
 
     # -- starting services
 

@@ -21,12 +21,14 @@ from splitbrain.harness.compose.model import program
 from splitbrain.harness.compose.model.expansion import name_image
 from splitbrain.harness.compose.model.program import ComposeFailure, Model
 from splitbrain.harness.compose.model.project import Project
+from splitbrain.harness.compose.running.registries import find_failed_login, list_pulled, prepare_variables
 from splitbrain.harness.environments.docker.base_image import has_containerd_store, require_image
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import remove_unfinished
 from splitbrain.harness.environments.docker.resources import LABEL, remove_container
 from splitbrain.harness.environments.real.tasks import report_progress
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nodes.libraries import require_supported
 from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:
@@ -37,6 +39,10 @@ _BUILT_VARIABLE = "SPLITBRAIN_BUILT_IMAGES"
 """The id of each tag that this command has built. The runs of a campaign inherit it, and so test the same images."""
 _BUILD_TIMEOUT_S = 3600.0
 _KEPT_DAYS = 7
+_IMAGE_CONTEXT = "docker-image://"
+
+_FRONTEND = r"(?im)^\W*#\s*syntax\s*=\s*(\S+)"
+"""The image that interprets a Dockerfile, as in `# syntax=docker/dockerfile:1`."""
 
 _BUILD_CONTAINER = r"(?m)^ ---> Running in ([0-9a-f]{12})$"
 """The container of a step in the output of a build without BuildKit, as in ` ---> Running in 4f2a9c0e71bd`."""
@@ -49,7 +55,7 @@ async def ensure_images(engine: DockerEngine, say: Callable[[str], None], projec
     with TemporaryDirectory(prefix="splitbrain-") as scratch:
         plan = _BuildPlan(project, Path(scratch), platform)
         tags = {name: plan.add(name) for name, service in services.items() if "build" in service}
-        built = await _build_once(engine, say, project, plan.builds)
+        built = await _build_once(engine, say, project, plan)
 
     tags = _share_tags(project, tags)
     images = {}
@@ -141,10 +147,10 @@ class _BuildPlan:
         for key, source in contexts.items():
             if source.startswith("service:"):
                 self.add(source.removeprefix("service:"), dependents)
-            elif source.startswith("docker-image://"):
-                image = source.removeprefix("docker-image://")
+            elif source.startswith(_IMAGE_CONTEXT):
+                image = source.removeprefix(_IMAGE_CONTEXT)
                 if tag := self._rebase(image, dependents):
-                    contexts[key] = f"docker-image://{tag}"
+                    contexts[key] = f"{_IMAGE_CONTEXT}{tag}"
 
     def _rebase_dockerfile(self, name: str, build: Model, dependents: tuple[str, ...]) -> None:
         """Add the builds that the Dockerfile refers to, and name our tags in a copy of it."""
@@ -172,6 +178,15 @@ class _BuildPlan:
         if not self._has_other_builds(name):
             return text
         try:
+            return self._replace_images(name, text, partial(self._rebase, dependents=dependents))
+        except ValueError as error:  # the builder may still accept it, since `# syntax` can select another language
+            self._warn_of_unread(name, short(str(error), 200))
+            return text
+
+    def _replace_images(self, name: str, text: str, replace: Callable[[str], str | None]) -> str:
+        """Apply `replace_images` to a Dockerfile of the service. Raises `UsageError` if the parser is unusable."""
+        require_supported("e2b-dockerfile-utils")
+        try:
             from splitbrain.harness.compose.running.dockerfile import replace_images
         except ModuleNotFoundError as error:
             raise UsageError(f"reading Dockerfiles needs {error.name}: install splitbrain's extra `docker`") from None
@@ -179,11 +194,23 @@ class _BuildPlan:
         service = self._project.all_services[name]
         target = service.get("platform") or os.environ.get("DOCKER_DEFAULT_PLATFORM") or self._platform
         predefined = _describe_platform("BUILD", self._platform) | _describe_platform("TARGET", target)
+        return replace_images(text, service["build"], predefined, replace)
+
+    def list_sources(self, name: str) -> list[str] | None:
+        """Return the images that the build of the service reads; None if they are not all known."""
+        build = self.builds[name]["build"]
+        if build.get("cache_from"):
+            return None
+        contexts = build.get("additional_contexts", {}).values()
+        images = [source.removeprefix(_IMAGE_CONTEXT) for source in contexts if source.startswith(_IMAGE_CONTEXT)]
+        file = Path(build["context"], build.get("dockerfile", "Dockerfile"))
         try:
-            return replace_images(text, service["build"], predefined, partial(self._rebase, dependents=dependents))
-        except ValueError as error:  # the builder may still accept it, since `# syntax` can select another language
-            self._warn_of_unread(name, short(str(error), 200))
-            return text
+            text = build.get("dockerfile_inline") or file.read_bytes().decode(errors="replace")
+            self._replace_images(name, text, images.append)
+        except (OSError, ValueError, UsageError):
+            return None
+        images += re.findall(_FRONTEND, text)
+        return [image for image in images if image != "scratch"]
 
     def _has_other_builds(self, name: str) -> bool:
         """Return whether the project builds an image on which that of the service could be based."""
@@ -238,24 +265,26 @@ def _describe_build(service: Model) -> Model:
 
 
 async def _build_once(
-    engine: DockerEngine, say: Callable[[str], None], project: Project, builds: dict[str, Model]
+    engine: DockerEngine, say: Callable[[str], None], project: Project, plan: _BuildPlan
 ) -> dict[str, str]:
     """Build the images that this command has not built yet, and return the id of each tag."""
     built: dict[str, str] = json.loads(os.environ.get(_BUILT_VARIABLE, "{}"))
-    model = {"services": builds, "secrets": project.model.get("secrets", {})}
-    for name, service in builds.items():
+    model = {"services": plan.builds, "secrets": project.model.get("secrets", {})}
+    for name, service in plan.builds.items():
         tag = service["image"]
         if tag in built:
             continue
+        pulled = await list_pulled(engine, service, plan.list_sources(name))
         try:
-            async with report_progress(say, f"building the image of {name}"):
-                await program.call(_NAME, model, project.file.parent, ["build", name], _BUILD_TIMEOUT_S)
+            with prepare_variables(pulled) as variables:
+                async with report_progress(say, f"building the image of {name}"):
+                    await program.call(_NAME, model, project.file.parent, ["build", name], variables, _BUILD_TIMEOUT_S)
         except ComposeFailure as failure:
             # Without BuildKit, the container of the step that failed stays.
             if containers := re.findall(_BUILD_CONTAINER, failure.output):
                 await engine.call("remove the container of a build", partial(remove_container, name=containers[-1]))
             await engine.call("remove the layers of a build", partial(remove_unfinished, output=failure.output))
-            hint = f"`docker compose build {name}` shows the whole output"
+            hint = await find_failed_login(pulled or ()) or f"`docker compose build {name}` shows the whole output"
             raise UsageError(f"{project}: the image of {name} cannot be built: {failure}; {hint}") from None
         built[tag] = await engine.call(f"look for the image {tag}", partial(_keep_image, tag=tag))
         os.environ[_BUILT_VARIABLE] = json.dumps(built)

@@ -75,7 +75,10 @@ class LastingHelpers:
         service = self._services[helper]
         container = self._containers.find(helper)
         list_commands = partial(calls.list_commands, name=container)
-        commands = await self._engine.call(f"list the processes of {helper}", list_commands)
+        try:
+            commands = await self._engine.call(f"list the processes of {helper}", list_commands)
+        except EnvironmentFailure:  # an engine without cgroups cannot list them, but the sockets may show a server
+            commands = []
         has_input = bool(service.get("tty") or service.get("stdin_open"))
         if activity := classify_processes(commands, has_input):
             return activity

@@ -25,6 +25,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit
+from splitbrain.harness.agent.variables import is_proxy
 from splitbrain.harness.environments.base import Node, Obstacle, Shutdown
 from splitbrain.harness.environments.docker import containers, engine, resources
 from splitbrain.harness.environments.docker.base import agent_container
@@ -33,6 +34,7 @@ from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.execution import kill_commands
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.resources import VOLUME, remove_container
+from splitbrain.harness.environments.docker.variables import override_variables, read_variables
 from splitbrain.harness.environments.docker.whole_containers import UnmodifiedImageEnvironment
 from splitbrain.harness.environments.real.environment import CHAIN_PREFIX
 from splitbrain.harness.environments.real.rpc import Channel
@@ -41,6 +43,7 @@ from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation
 from splitbrain.harness.nodes.warnings import TEARDOWN
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.commands import ask_adapter
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -116,6 +119,7 @@ def create_agent(client: DockerClient, name: str, image: str, target: str, label
         security_opt=["no-new-privileges"],
         network_mode=f"container:{target}",
         mounts=[Mount(target=VOLUME, source=None, labels=dict(labels))],
+        use_config_proxy=False,
     ).start()
 
 
@@ -200,6 +204,8 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         self._polled_pids: dict[Node, int | None] = {}
         self._filters.lock = asyncio.Lock()
         self._stopped: set[Node] = set()
+        self._details: dict[Node, Mapping[str, Any]] = {}
+        """The engine's description of each container at the beginning of the run."""
 
     @classmethod
     def why_no_layers(cls, service: str | None) -> str:
@@ -237,12 +243,27 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
             self._joined_pids[node] = networking.pid
             self._locations[node] = NodeLocation(node, address, self._system.port, f"{resources.VOLUME}/{node}")
         await gather_all(self._find_endpoint(node, networking_by_node[node]) for node in self.nodes)
+        await self._read_details()
         image = await ensure_node_image(self._engine, self.say, os.environ.get(BASE_IMAGE_VARIABLE))
         self._has_agents = True
         await gather_all(self._create_agent(node, image) for node in self.nodes)
         await gather_all(map(self._require_unused, self.nodes))  # another run may have begun at the same time
         await self._connect_agents()
         await gather_all(map(self._require_open_port, self.nodes))
+
+    async def _read_details(self) -> None:
+        """Fill `_details`, and warn of proxies, which cannot be taken from a container that is running."""
+        for node in self.nodes:
+            details = await self._call_engine("look at", node, lambda client, name: client.api.inspect_container(name))
+            self._details[node] = details
+            names = [name for name, value in read_variables(details).items() if value and is_proxy(name)]
+            if proxies := [name for name in names if "no_" not in name.lower()]:
+                problem = f"the container {self._hosts[node]} has a proxy, through which it could bypass a partition"
+                self.warnings.add("proxy", problem, f"create it without {', '.join(proxies)}")
+
+    def _override_command_variables(self, node: Node) -> Mapping[str, str | None]:
+        chosen = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
+        return override_variables(self._details[node], chosen)
 
     async def _require_unused(self, node: Node) -> None:
         """Raise `UsageError` if another run uses the container: each would see, and undo, the faults of the other."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from splitbrain.harness.environments.base import Node
+from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.docker import engine, execution
+from splitbrain.harness.environments.docker.cgroups import find_cgroup_obstacles
 from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.environments.real.network import connect
 from splitbrain.harness.environments.real.rpc import Channel
@@ -25,14 +27,27 @@ class EngineEnvironment(AgentEnvironment, Forwarding):
     A subclass creates the agents' containers and fills `_endpoints`.
     """
 
+    _has_whole_containers = False
+    """Whether the engine, and not the agent, signals the processes of a node."""
+
     def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the base class
         super().__init__(*arguments, **options)
         self._engine = engine.DockerEngine()
         self._endpoints: dict[Node, tuple[str, int]] = {}
+        self._cgroup_obstacles: Mapping[str, str] = {}
 
     @classmethod
     def why_unavailable(cls) -> str | None:
         return engine.why_unavailable()
+
+    async def _connect_agents(self) -> None:
+        info = await self._engine.call("ask for its features", lambda client: client.info())
+        self._cgroup_obstacles = find_cgroup_obstacles(info, self._has_whole_containers)
+        self.capabilities -= {Capability(name) for name in self._cgroup_obstacles}
+        await super()._connect_agents()
+
+    async def find_obstacles(self) -> Mapping[str, str]:
+        return {**await super().find_obstacles(), **self._cgroup_obstacles}
 
     def address(self, node: Node) -> tuple[str, int]:
         return self._endpoints[node]

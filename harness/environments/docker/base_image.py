@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from splitbrain.harness.agent.deadline import scale_to_load
 from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.logins import LoginFailure, find_login
 from splitbrain.harness.environments.docker.resources import LABEL
 from splitbrain.harness.environments.real.tasks import report_progress, run_program
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
@@ -98,6 +99,20 @@ async def identify_content(engine: DockerEngine, image: str) -> str:
 
 
 async def _pull(engine: DockerEngine, say: Callable[[str], None], name: str) -> None:
+    """Pull the image with the login for its registry. If that login fails, the image may still be public."""
+    try:
+        login = await asyncio.to_thread(find_login, name)
+    except LoginFailure as login_failure:
+        try:
+            await _pull_with_login(engine, say, name, {})
+        except EnvironmentFailure as failure:
+            raise EnvironmentFailure(f"{login_failure}; without it: {failure}") from failure
+        say(f"pulled {name} without a login, because {login_failure}")
+    else:
+        await _pull_with_login(engine, say, name, login)
+
+
+async def _pull_with_login(engine: DockerEngine, say: Callable[[str], None], name: str, login: dict[str, str]) -> None:
     """Pull the image, after a request that fails quickly if there is no registry."""
     from docker.errors import NotFound
 
@@ -105,11 +120,14 @@ async def _pull(engine: DockerEngine, say: Callable[[str], None], name: str) -> 
         # The engine answers pings while it waits for a registry that it cannot reach.
         client.api.timeout = round(scale_to_load(_REGISTRY_DEADLINE_S))
         with suppress(NotFound):  # Podman does not support this request
-            client.images.get_registry_data(name)
+            client.images.get_registry_data(name, auth_config=login)
+
+    def pull(client: DockerClient) -> None:
+        client.images.pull(name, auth_config=login)
 
     await engine.call("ask a registry", check_registry, deadline_s=_REGISTRY_DEADLINE_S)
     async with report_progress(say, f"pulling {name}"):
-        await engine.call(f"pull {name}", lambda client: client.images.pull(name).id, deadline_s=_PULL_DEADLINE_S)
+        await engine.call(f"pull {name}", pull, deadline_s=_PULL_DEADLINE_S)
 
 
 async def _bootstrap(engine: DockerEngine, say: Callable[[str], None], pull_error: str) -> None:

@@ -8,15 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import socket
 from collections.abc import Callable
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
 from splitbrain.harness.agent.deadline import Deadline, ignore_load, scale_to_load
+from splitbrain.harness.environments.docker.logins import find_config_directory
 from splitbrain.harness.environments.real.tasks import renew_by_pings, run_in_thread
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
+from splitbrain.harness.nodes.libraries import find_mismatch
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -25,6 +28,24 @@ T = TypeVar("T")
 LOOPBACK = "127.0.0.1"
 _DEADLINE_S = 15.0
 _PROBE_TIMEOUT_S = 3
+_DEFAULT_SOCKET = "/var/run/docker.sock"
+_GROUP_HINT = "join the group docker with `sudo usermod -aG docker $USER` and log in again, or use a rootless engine"
+
+
+class EngineUnusable(OSError):  # noqa: N818 - a state of the machine
+    """Why the engine cannot be used, and what to do about it."""
+
+    def __init__(self, problem: str, remedy: str) -> None:
+        super().__init__(f"{problem}: {remedy}")
+        self.problem = problem
+        self.remedy = remedy
+
+
+class NoAnswer(EngineUnusable):
+    """There seems to be no engine at all."""
+
+    def __init__(self, host: str, reason: str) -> None:
+        super().__init__(f"no Docker Engine answers at {host} ({reason})", "start one, or set DOCKER_HOST")
 
 
 class DockerEngine:
@@ -117,26 +138,49 @@ class DockerEngine:
 def _connect(timeout_s: int, version: str | None = None) -> DockerClient:
     """Return a client that speaks that version of the API, by default the engine's own."""
     from docker import from_env
-    from docker.constants import MINIMUM_DOCKER_API_VERSION
+    from docker.errors import InvalidConfigFile
 
-    if version is None:  # the SDK would negotiate by itself, but before `trust_env` can be turned off
-        with closing(_connect(timeout_s, MINIMUM_DOCKER_API_VERSION)) as first:
-            # As the docker command does. Podman takes seconds for /version, since it asks the package manager.
-            ping = first.api.get(f"{first.api.base_url}/_ping", timeout=timeout_s)
-            version = ping.headers.get("Api-Version") or first.api.version(api_version=False).get("ApiVersion")
-    client = from_env(version=version, timeout=timeout_s)
+    if mismatch := find_mismatch("docker"):
+        raise EngineUnusable(*mismatch)
+    version = version or _negotiate_version(timeout_s)
+    try:
+        client = from_env(version=version, timeout=timeout_s)
+    except (InvalidConfigFile, ValueError) as error:  # the SDK decodes all logins, whether or not they are needed
+        problem = f"Docker's settings in {find_config_directory()} cannot be read ({first_line(error)})"
+        raise EngineUnusable(problem, "correct them, or remove the damaged login from config.json") from error
     client.api.trust_env = False  # REQUESTS_CA_BUNDLE would replace the engine's own CA, and http_proxy divert calls
     return client
 
 
-def _find_host() -> str:
+def _negotiate_version(timeout_s: int) -> str | None:
+    """Return the engine's version of the API. The SDK would ask by itself, but before `trust_env` can be turned off."""
+    from docker.constants import MINIMUM_DOCKER_API_VERSION
+
+    with closing(_connect(timeout_s, MINIMUM_DOCKER_API_VERSION)) as client:
+        try:
+            # As the docker command does. Podman takes seconds for /version, since it asks the package manager.
+            ping = client.api.get(f"{client.api.base_url}/_ping", timeout=timeout_s)
+        except OSError as error:
+            path = _find_socket()
+            if isinstance(_find_root_cause(error), PermissionError) and "://" not in path:
+                raise EngineUnusable(f"permission denied on Docker's socket {path}", _GROUP_HINT) from error
+            raise
+        return ping.headers.get("Api-Version") or client.api.version(api_version=False).get("ApiVersion")
+
+
+def _find_socket() -> str:
+    """Return the path of the engine's socket, or the URL of an engine that is reached over a network."""
+    return re.sub(r"^(http\+)?unix://", "", find_host() or _DEFAULT_SOCKET)
+
+
+def find_host() -> str:
     """Return the URL of the engine that `_connect` uses: DOCKER_HOST, or that of the current Docker context."""
     from docker.context import ContextAPI
     from docker.errors import DockerException
 
     if host := os.environ.get("DOCKER_HOST"):
         return host
-    with suppress(DockerException, OSError, AttributeError):  # before version 7.2, the SDK ignores contexts
+    with suppress(DockerException, OSError):
         return str(ContextAPI.kwargs_from_context().get("base_url", ""))
     return ""
 
@@ -146,7 +190,7 @@ def machine_address() -> str:
 
     Raises `UsageError` if that host has no IPv4 address.
     """
-    docker_host = _find_host()
+    docker_host = find_host()
     url = urlsplit(docker_host if "://" in docker_host else f"tcp://{docker_host}")
     if url.scheme not in ("tcp", "http", "https", "ssh") or url.hostname in (None, "0.0.0.0", "::1"):
         return LOOPBACK
@@ -159,17 +203,41 @@ def machine_address() -> str:
 def why_unavailable() -> str | None:
     """Return in one line why no engine can be used, with the next step; None if one answers."""
     try:
-        # The folder `docker` of a checkout can be imported too, so the name alone proves nothing.
-        from docker.errors import DockerException
+        require_usable()
     except ImportError as error:
         return missing_package(error) or str(error)
+    except EngineUnusable as error:
+        return str(error)
+    return None
+
+
+def require_usable() -> None:
+    """Raise `EngineUnusable` unless an engine answers, or ImportError if the SDK is missing."""
+    # The folder `docker` of a checkout can be imported too, so the name alone proves nothing.
+    from docker.errors import DockerException
+
     try:
         with closing(_connect(round(scale_to_load(_PROBE_TIMEOUT_S)))) as client:
             client.ping()
+    except EngineUnusable:
+        raise
     except (DockerException, OSError) as error:
-        host = _find_host() or "the default socket"
-        return f"no Docker Engine answers at {host} ({_root_cause(error)}): start one, or set DOCKER_HOST"
-    return None
+        cause = _find_root_cause(error)
+        reason = getattr(cause, "strerror", None) or first_line(cause)
+        raise NoAnswer(find_host() or "the default socket", reason) from error
+
+
+def read_info() -> dict[str, Any]:
+    """Return how the engine describes itself; nothing if no engine can be used."""
+    try:
+        from docker.errors import DockerException
+    except ImportError:
+        return {}
+    try:
+        with closing(_connect(round(scale_to_load(_PROBE_TIMEOUT_S)))) as client:
+            return dict(client.info())
+    except (DockerException, OSError):
+        return {}
 
 
 def engine_identity() -> str | None:
@@ -197,11 +265,11 @@ async def require_engine(expected_identity: str | None, host: str | None) -> Non
         raise EnvironmentFailure(f"it ran on the engine {expected_identity}, but another one answers: {remedy}")
 
 
-def _root_cause(error: BaseException) -> str:
+def _find_root_cause(error: BaseException) -> BaseException:
     """Return the first cause: the SDK wraps a refused connection three times."""
     while (cause := error.__cause__ or error.__context__) is not None:
         error = cause
-    return getattr(error, "strerror", None) or first_line(error)
+    return error
 
 
 def first_line(error: BaseException) -> str:

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from splitbrain.harness.agent.deadline import Deadline
 from splitbrain.harness.agent.processes.exec_supervisor import NOT_STARTED, BoundedOutput, CommandResult
 from splitbrain.harness.environments.docker.resources import RUN_LABEL, remove_container
+from splitbrain.harness.environments.docker.variables import format_overrides
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -56,10 +57,10 @@ class ExecChannel:
         client: DockerClient,
         container: str,
         command: Iterable[str],
-        variables: Mapping[str, str] | None = None,
+        variables: Mapping[str, str | None] | None = None,
         has_input: bool = True,
     ) -> None:
-        environment = dict(variables) if variables else None
+        environment = format_overrides(variables) if variables else None
         self._execution = client.api.exec_create(container, list(command), stdin=has_input, environment=environment)[
             "Id"
         ]
@@ -122,7 +123,7 @@ class ContainerCommand(ExecChannel):
         client: DockerClient,
         container: str,
         command: Sequence[str],
-        variables: Mapping[str, str],
+        variables: Mapping[str, str | None],
         stdin: str,
     ) -> None:
         super().__init__(client, container, command, variables, has_input=bool(stdin))

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
 from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.logins import forget_logins
 from splitbrain.harness.environments.docker.resources import RUN_LABEL, Owner
 from splitbrain.harness.environments.real.packages import fetch_msgspec, msgspec_requirement, node_sources
 from splitbrain.harness.environments.real.tasks import report_progress
@@ -101,6 +102,7 @@ async def _build(engine: DockerEngine, context: Context, arguments: dict[str, st
     from docker.errors import BuildError
 
     def build(client: DockerClient) -> None:
+        forget_logins(client)  # the engine has the base image
         try:
             client.images.build(
                 fileobj=io.BytesIO(archive_context(context)),

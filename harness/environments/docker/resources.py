@@ -180,6 +180,7 @@ def create_container(client: DockerClient, spec: ContainerSpec) -> None:
         networking_config={spec.network: endpoint},
         ports={f"{port}/tcp": (address, 0) for port, address in spec.published.items()},
         mounts=[volume, *disks],
+        use_config_proxy=False,
         **options,
     ).start()
 

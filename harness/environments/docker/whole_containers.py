@@ -123,6 +123,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
             *(Capability.CUSTOM, Capability.LOGS, Capability.TRANSFER),
         }
     )
+    _has_whole_containers = True
 
     def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the other base class
         super().__init__(*arguments, **options)
@@ -253,7 +254,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         before = states[container]
         self._nodes_with_commands.add(node)
         mark = f"{self._token}-{secrets.token_hex(8)}"
-        variables = {**ask_adapter(self._system, "variables", *self._adapter_arguments(node)), MARK_VARIABLE: mark}
+        variables = {**self._override_command_variables(node), MARK_VARIABLE: mark}
         start = partial(ContainerCommand, container=container, command=command, variables=variables, stdin=stdin)
         try:
             running = await self._engine.open(f"run a command on {node}", start)
@@ -284,6 +285,10 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         if result.status is None:  # `watch` has closed it
             return result._replace(status=containers.SIGKILL_EXIT_CODE)
         return result
+
+    def _override_command_variables(self, node: Node) -> Mapping[str, str | None]:
+        """Return how the variables of a command differ from those of the container that the run has created."""
+        return dict(ask_adapter(self._system, "variables", *self._adapter_arguments(node)))
 
     async def _require_undisturbed(self, node: Node, container: str, before: containers.ContainerState) -> None:
         """Raise ProcessLookupError if a fault or an exit explains why a command did not start in the container."""

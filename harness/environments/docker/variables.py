@@ -1,0 +1,30 @@
+"""How the engine is told the variables of a container or of a command in it, which start with those of the image."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from splitbrain.harness.agent.variables import merge_variables
+
+
+def override_variables(details: Mapping[str, Any], chosen: Mapping[str, str]) -> dict[str, str | None]:
+    """Return the overrides with which a process gets the result of `merge_variables`. None removes a variable.
+
+    `details` is the engine's description of the image, or of the container in which a command runs.
+    """
+    inherited = read_variables(details)
+    wanted = merge_variables(inherited, chosen, is_image=True)
+    changed = {name: wanted.get(name) for name, value in inherited.items() if wanted.get(name) != value}
+    return {**changed, **chosen}
+
+
+def read_variables(details: Mapping[str, Any]) -> dict[str, str]:
+    """Return the variables in the engine's description of an image or a container."""
+    entries = (entry.partition("=") for entry in details["Config"].get("Env") or ())
+    return {name: value for name, has_value, value in entries if has_value}
+
+
+def format_overrides(overrides: Mapping[str, str | None]) -> list[str]:
+    """Return overrides as the engine takes them."""
+    return [name if value is None else f"{name}={value}" for name, value in overrides.items()]
