@@ -24,8 +24,9 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import INVALID, UNKNOWN, VALID, EnvironmentFailure, UsageError
+from splitbrain.harness.nodes.proxies import ignore_proxies
 from splitbrain.harness.run.environment import choose, create_environment, require_possible, why_unavailable
-from splitbrain.harness.run.launch import ignore_proxies, settle_timeouts
+from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.secrets import RunSecrets
 from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.smoke_test.runner import STEPS, Finding, StepOutcome, run_smoke_test

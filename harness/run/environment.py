@@ -21,7 +21,7 @@ from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError, needs_linux
 from splitbrain.harness.nemesis.option import NemesisSpec
-from splitbrain.harness.run.faults import select_run_faults
+from splitbrain.harness.run.faults import require_engine_support, select_run_faults
 from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simulated_program
@@ -147,7 +147,7 @@ def _require_faults(
 
 
 def require_possible(test: Test, is_compose_smoke_test: bool = False) -> None:
-    """Raise `UsageError` if the system cannot run in the test's environment, or if an SSH file is missing."""
+    """Raise `UsageError` if the test cannot run in its environment, or if an SSH file is missing."""
     _require_environment(test)
     if not is_compose_smoke_test:
         _require_complete_section(test)
@@ -155,6 +155,7 @@ def require_possible(test: Test, is_compose_smoke_test: bool = False) -> None:
         _require_simulated_programs(test.system)
     if test.environment == "ssh":
         ssh_access(test)
+    require_engine_support(test)
 
 
 def _require_environment(test: Test) -> None:

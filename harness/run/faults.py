@@ -70,6 +70,14 @@ def require_engine_support(test: Test) -> None:
         capabilities -= {Capability.SLOW}
     select_run_faults(test, system, test.environment, capabilities, obstacles)
 
+    # Docker usually has every kind of these faults, so a user who names no kind expects them all.
+    for spec in test.nemesis:
+        by_kind = fault_type(spec.name).capability_by_kind if spec.named and "kind" not in spec.given else {}
+        for kind, capability in by_kind.items():
+            if capability in obstacles:
+                problem = f"{spec.name}:{kind} is not possible: {obstacles[capability]}"
+                raise UsageError(f"--nemesis {spec.name}: {problem}; or name another kind, from `splitbrain nemesis`")
+
 
 def select_run_faults(
     test: Test,

@@ -16,7 +16,7 @@ from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import ScheduledOperation
-from splitbrain.harness.nodes.proxies import ignore_proxies as ignore_proxies
+from splitbrain.harness.nodes.proxies import ignore_proxies
 from splitbrain.harness.nodes.timeouts import read_timeouts
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.environment import create_environment

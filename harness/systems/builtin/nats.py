@@ -24,6 +24,7 @@ from splitbrain.checkers.models.properties import WATCH_MODELS
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import Definite, Mismatch
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nodes.libraries import require_supported
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
@@ -115,6 +116,10 @@ class Nats(InstalledSystem):
     libraries: ClassVar[Sequence[str]] = ("nats",)
     has_leader = True
     election = b"JetStream cluster new stream leader for"
+
+    def __init__(self, **options: Any) -> None:  # noqa: ANN401  # passed to the base class
+        super().__init__(**options)
+        require_supported("nats-py")
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
         """Return `nats.conf`. Raises `UsageError` if there are more nodes than a bucket can have replicas."""

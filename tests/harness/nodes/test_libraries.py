@@ -8,6 +8,7 @@ from splitbrain.harness.commands import doctor
 from splitbrain.harness.environments.docker import engine
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes import libraries
+from splitbrain.harness.systems.builtin.nats import Nats
 from support import ROOT
 
 
@@ -46,6 +47,12 @@ def test_a_version_beyond_a_limit_is_refused(install, package, allowed, refused)
     install(refused)
     with pytest.raises(UsageError, match=f"{package} {refused}"):
         libraries.require_supported(package)
+
+
+def test_the_adapter_of_nats_refuses_an_untested_library(install):
+    install("2.18.0")
+    with pytest.raises(UsageError, match="nats-py"):
+        Nats()
 
 
 def test_an_old_sdk_reaches_no_engine(install):

@@ -10,6 +10,7 @@ from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.run.faults import require_engine_support, select_run_faults
+from support.preloaded import run_forked
 from support.stand_in_engine import serve_engine
 
 NO_CGROUPS = {"CgroupDriver": "none", "CpuCfsQuota": False, "SecurityOptions": ["name=rootless"]}
@@ -45,6 +46,7 @@ def define_test(tmp_path):
     ("info", "place", "nemesis"),
     [
         (NO_CGROUPS, "node image", "slow:quota"),
+        (NO_CGROUPS, "node image", "slow"),
         (NO_CGROUPS, "own image", "slow"),
         (NO_CGROUPS, "own image", "pause"),
         (NO_CGROUPS, "attach", "pause"),
@@ -64,6 +66,8 @@ def test_a_named_fault_is_refused_before_anything_is_created(engine, define_test
     ("info", "place", "nemesis"),
     [
         (NO_CGROUPS, "node image", "slow:duty,pause,memory"),
+        (NO_CGROUPS, "node image", "all"),
+        (NO_CGROUPS, "node image", "explore"),
         (NO_CGROUPS, "own image", "all"),
         (NO_CGROUPS, "own image", "explore"),
         (NO_CONTROLLER, "own image", "pause"),
@@ -72,6 +76,15 @@ def test_a_named_fault_is_refused_before_anything_is_created(engine, define_test
 def test_other_faults_are_not_refused(engine, define_test, info, place, nemesis):
     engine.info |= info
     assert require_engine_support(define_test(place, nemesis)) is None
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("command", [("run",), ("campaign", "--seeds", 1)])
+def test_a_command_refuses_before_it_builds_an_image(engine, tmp_path, command):
+    engine.info |= NO_CGROUPS
+    done = run_forked(*command, "--env", "docker", "--nemesis", "slow:quota", cwd=tmp_path)
+    assert (done.returncode, done.stderr.count("\n"), engine.posts) == (254, 1, []), done.stderr
+    assert "cgroups" in done.stderr
 
 
 def test_doctor_shows_the_lack(engine):
