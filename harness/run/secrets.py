@@ -14,17 +14,18 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.checks.results import Results
-from splitbrain.harness.definition.builder import format_command
+from splitbrain.harness.definition.options import to_arguments
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.failures.signature import plain_words, without_details
 from splitbrain.harness.safety.hiding import Secrets, list_strings, select_secrets
 from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.matching import Value
+from splitbrain.harness.safety.placeholders import FREE_TEXT_OPTIONS
 from splitbrain.harness.safety.secrecy import MIN_SECRET_LENGTH
 from splitbrain.harness.store import SECRET_PLACES, Say, save
 from splitbrain.harness.stored_runs.occurrences import find_occurrences
-from splitbrain.harness.stored_runs.secrets import list_public_texts
+from splitbrain.harness.stored_runs.secrets import list_versions
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.run_state import get_run_state
 from splitbrain.harness.systems.values import gather_run_values
@@ -37,6 +38,8 @@ class RunSecrets:
         self._test = test
         self._system = system
         self._run = run
+        options = {name: value for name, value in test.options().items() if name not in FREE_TEXT_OPTIONS}
+        self._public_texts = ["--seed", "--revision", *to_arguments(options), str(run.absolute())]
         self._gathered: tuple[int, Inventory, Secrets] | None = None
 
     def find(self) -> Secrets:
@@ -52,7 +55,7 @@ class RunSecrets:
         texts = list(dict.fromkeys(list_strings(msgspec.to_builtins(results))))
         for text in texts:
             inventory.add_output(text)
-        secrets = select_secrets(inventory.values, list_public_texts(self._run, results))
+        secrets = select_secrets(inventory.values, [*self._public_texts, *list_versions(results)])
         quoted = dict.fromkeys(found.value for text in texts for found in secrets.find(text))
         hidden = Secrets([*secrets.values, *_list_remains_in_signatures(quoted)]).hide_in(results)
 
@@ -77,8 +80,7 @@ class RunSecrets:
         if self._gathered is None or self._gathered[0] != count:
             test = self._test
             inventory = gather_run_values(self._system, test.nodes, self._run, test.client or None)
-            public = [format_command(test), str(self._run.absolute())]
-            self._gathered = count, inventory, select_secrets(inventory.values, public)
+            self._gathered = count, inventory, select_secrets(inventory.values, self._public_texts)
         return self._gathered[1:]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 import os
 import re
 import shlex
@@ -77,7 +78,7 @@ class Secrets:
             return self.hide(command)
 
     def hide_in(self, record: T) -> T:
-        """Return a copy of a struct, a list or a mapping, with the secrets hidden in every string at any depth."""
+        """Return a struct, a list or a mapping with the secrets hidden in every string at any depth."""
         hidden: T = self._hide_in(record, is_vocabulary=False)
         return hidden
 
@@ -95,17 +96,23 @@ class Secrets:
             found = [each for each in self.find(item) if not is_vocabulary or looks_random(each.value.text)]
             return replace_secrets(item, found) if found else item
         if isinstance(item, msgspec.Struct):
-            fields = {name: self._hide_field(name, getattr(item, name)) for name in item.__struct_fields__}
-            return msgspec.structs.replace(item, **fields)
+            fields = msgspec.structs.asdict(item)
+            hidden = list(map(self._hide_field, fields, fields.values()))
+            changes = {name: new for (name, old), new in zip(fields.items(), hidden, strict=True) if new is not old}
+            return msgspec.structs.replace(item, **changes) if changes else item
         if isinstance(item, Mapping):
-            keys = (self._hide_in(key, is_vocabulary=True) for key in item)
-            return {
-                key: self._hide_in(part, is_vocabulary=False) for key, part in zip(keys, item.values(), strict=True)
-            }
+            keys = [self._hide_in(key, is_vocabulary=True) for key in item]
+            parts = [self._hide_in(part, is_vocabulary=False) for part in item.values()]
+            is_same = _are_same(keys, item) and _are_same(parts, item.values())
+            return item if is_same else dict(zip(keys, parts, strict=True))
         if isinstance(item, tuple) and hasattr(item, "_fields"):
-            return item._make(map(self._hide_field, item._fields, item))  # type: ignore[attr-defined]  # a NamedTuple
+            parts = list(map(self._hide_field, item._fields, item))
+            return item if _are_same(parts, item) else item._make(parts)  # type: ignore[attr-defined]  # a NamedTuple
         if isinstance(item, list | tuple | frozenset):
-            return type(item)(self._hide_in(part, is_vocabulary=is_vocabulary) for part in item)
+            parts = [self._hide_in(part, is_vocabulary=is_vocabulary) for part in item]
+            if _are_same(parts, item):
+                return item
+            return parts if isinstance(item, list) else tuple(parts)
         return item
 
     def _hide_field(self, name: str, item: object) -> object:
@@ -114,6 +121,10 @@ class Secrets:
         if name in _SIGNATURE_FIELDS and isinstance(item, str):
             return replace_secrets(item, _split_into_words(item, self.find(item)))
         return self._hide_in(item, is_vocabulary=name in _VOCABULARY_FIELDS)
+
+
+def _are_same(new: Iterable[object], old: Iterable[object]) -> bool:
+    return all(map(operator.is_, new, old))
 
 
 def replace_secrets(text: str, replacements: Iterable[Replacement]) -> str:
@@ -151,16 +162,17 @@ def select_secrets(values: Iterable[Value], public_texts: Iterable[str]) -> Secr
     """Return the values to hide in the reports of a run, which hide less than a bug report for strangers does.
 
     A value whose name does not give it away must look random. Even then it stays if it is a part of a public text, as
-    the hash of a commit may be a part of the system's version.
+    the hash of a commit may be a part of the system's version. A password that is a word of a public text, such as
+    `docker`, is hidden only where it is called a password.
     """
     public = "\0".join(public_texts)
-
-    def must_hide(value: Value) -> bool:
-        if value.secrecy is Secrecy.POSSIBLE:
-            return looks_random(value.text) and value.text not in public
-        return value.secrecy is not Secrecy.PERSONAL
-
-    return Secrets(filter(must_hide, values))
+    public_words = {*re.findall("[A-Za-z]+", public), *re.findall("[a-z][a-z-]+", public)}
+    selected = []
+    for value in values:
+        is_unlikely = value.secrecy is Secrecy.POSSIBLE and (value.text in public or not looks_random(value.text))
+        if not is_unlikely and value.secrecy is not Secrecy.PERSONAL:
+            selected.append(value._replace(secrecy=Secrecy.WORD) if value.text in public_words else value)
+    return Secrets(selected)
 
 
 def find_given_secrets(client: str | msgspec.UnsetType | None = None, tuning: str | None = None) -> Secrets:

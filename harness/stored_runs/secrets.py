@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from functools import lru_cache
 from pathlib import Path
 
@@ -34,16 +33,14 @@ def _add_noted_secrets(given: Secrets, run: Path, _version: tuple[int, ...]) -> 
     occurrences = results.variables if results else read_json(run / SECRET_PLACES, list[Occurrence])
     if not occurrences:
         return given
-    inventory = Inventory()
-    inventory.add_public_words(re.findall("[A-Za-z]+", read_test(run).system))
-    noted = read_occurrences(run, occurrences, inventory)
-    return select_secrets([*noted, *given.values], list_public_texts(run, results))
-
-
-def list_public_texts(run: Path, results: Results | SavedResults | None) -> list[str]:
-    """Return the texts that say which run this is, and what it has tested."""
-    texts = [str(run.absolute())]
+    noted = read_occurrences(run, occurrences, Inventory())
+    public_texts = [str(run.absolute()), read_test(run).system]
     if results is not None:
-        texts += [results.command, results.version, results.system_version]
-        texts += list_strings([results.images or {}, [program.path for program in results.programs.values()]])
-    return texts
+        public_texts += [results.command, *list_versions(results)]
+    return select_secrets([*noted, *given.values], public_texts)
+
+
+def list_versions(results: Results | SavedResults) -> list[str]:
+    """Return the texts that say what a run has tested. A variable of CI may well be a part of them."""
+    paths = [program.path for program in results.programs.values()]
+    return [results.version, results.system_version, *list_strings([results.images or {}, paths])]

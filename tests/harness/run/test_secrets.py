@@ -174,11 +174,19 @@ def test_a_password_that_is_a_word_of_the_results_changes_nothing_that_code_read
     def summarize(results):
         saved = msgspec.json.decode(msgspec.json.encode(results), type=SavedResults)
         requests = [(request.kind, request.name, request.count) for request in saved.requests]
-        return saved.outcome, saved.find_deciding_failure(), saved.proven_faults(), saved.operations, requests
+        return (
+            saved.outcome,
+            saved.find_deciding_failure(),
+            saved.proven_faults(),
+            saved.operations,
+            requests,
+            saved.command,
+        )
 
     failed = simulate(seed=1, mutant="Q1", nodes=3, nemesis="partition,kill", interval=1, time_limit=8)
     words = {text for text in list_strings(msgspec.to_builtins(failed.results)) if re.fullmatch("[a-z-]{4,}", text)}
     assert {"kill", "invalid", "linearizable"} <= words
+    words |= {"nodes", "mutant"}
     with mock.patch.dict(os.environ, {f"PASSWORD_{number}": word for number, word in enumerate(words)}):
         hidden = RunSecrets(failed.test, failed.test.new_system(), tmp_path).hide_in_results(failed.results)
     assert summarize(hidden) == summarize(failed.results)
