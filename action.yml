@@ -8,11 +8,17 @@ inputs:
     description: A file of accepted failures, written by splitbrain gate --write-baseline.
     default: ""
   store:
-    description: The directory of all runs. If it is cached, what failed before runs first.
+    description: The directory of all runs. If its records are cached, as in night.yml, what failed before runs first.
     default: store
   artefact:
-    description: The name under which GitHub keeps the reports and the store. It must be unique in the workflow run.
+    description: The name under which GitHub keeps the reports. It must be unique in the workflow run.
     default: splitbrain-${{ github.job }}-${{ strategy.job-index }}-${{ github.run_attempt }}
+  upload-runs:
+    description: >-
+      Whether to upload the files of the failed runs, as an archive in the artefact whose name ends in `-runs`.
+      These files can contain secrets, and everyone who can read the repository can download them.
+      Set this to false to upload only the reports.
+    default: "true"
   python:
     description: The version of Python.
     default: "3.12"
@@ -61,18 +67,44 @@ runs:
       run: pip install "$(echo "$WHEEL_DIR"/*.whl)[docker,report]"
       env:
         WHEEL_DIR: ${{ runner.temp }}/splitbrain-wheel-${{ steps.sources.outputs.digest }}
-    # A campaign that does not pass its gate, or that could not start, fails the step.
-    - shell: bash
-      run: splitbrain campaign "$PLAN" --store "$STORE" --gate --report junit,json,markdown,images --to report --artefact "$ARTEFACT" ${BASELINE:+--baseline "$BASELINE"}
+    # A campaign that does not pass its gate, or that could not start, fails the step. With `exec`, splitbrain gets the
+    # signal when the job is cancelled.
+    - id: campaign
+      shell: bash
+      run: |
+        case $UPLOAD_RUNS in
+          true) archive=$RUNNER_TEMP/$ARTEFACT-runs.tar.gz ;;
+          false) archive= ;;
+          *) echo "::error::upload-runs must be true or false" && exit 254 ;;
+        esac
+        echo "archive=$archive" >>"$GITHUB_OUTPUT"
+        exec splitbrain campaign "$PLAN" --store "$STORE" --gate --report junit,json,markdown,html,images --to report \
+          --artefact "$ARTEFACT" ${BASELINE:+--baseline "$BASELINE"} ${archive:+--archive "$archive"}
       env:
         PLAN: ${{ inputs.plan }}
         STORE: ${{ inputs.store }}
         BASELINE: ${{ inputs.baseline }}
         ARTEFACT: ${{ inputs.artefact }}
-    - if: always()
+        UPLOAD_RUNS: ${{ inputs.upload-runs }}
+    # The repository may have other files in `report`, so only the reports are copied.
+    - id: reports
+      if: always()
+      shell: bash
+      run: |
+        directory=$(mktemp -d "$RUNNER_TEMP/splitbrain-reports.XXXXXX")
+        mkdir "$directory/report"
+        for file in report/{junit.xml,gate.json,gate.md,campaign.html,failure-[0-9].png}; do
+          if [ -f "$file" ]; then cp "$file" "$directory/report"; fi
+        done
+        echo "directory=$directory" >>"$GITHUB_OUTPUT"
+    - if: always() && steps.reports.outputs.directory
       uses: actions/upload-artifact@v7
       with:
         name: ${{ inputs.artefact }}
-        path: |
-          report
-          ${{ inputs.store }}
+        path: ${{ steps.reports.outputs.directory }}
+    - if: always() && steps.campaign.outputs.archive
+      uses: actions/upload-artifact@v7
+      with:
+        name: ${{ inputs.artefact }}-runs
+        path: ${{ steps.campaign.outputs.archive }}
+        compression-level: 0

@@ -3,6 +3,8 @@
 # SPLITBRAIN: "splitbrain[docker] @ git+https://git.example.org/testing/splitbrain@main".
 variables:
   SPLITBRAIN: ".[docker]"
+  # The files of failed runs can contain secrets. Set this to "" to upload only the reports.
+  SPLITBRAIN_ARCHIVE: --archive failed-runs.tar.gz
 
 .splitbrain:
   image: python:3.12-bookworm
@@ -10,11 +12,17 @@ variables:
     - pip install "$SPLITBRAIN"
   cache:
     key: splitbrain-store-$CI_JOB_NAME_SLUG  # or a merge request could replace the store of the nights
-    paths: [store]
+    paths:  # only the records, without histories, logs and the files of nodes
+      - store/*/campaign.json
+      - store/*/summary.json
+      - store/*/*-*/job.json
+      - store/*/*-*/row.json
+      - store/.points
     when: always  # or the next night would know nothing of a failure
   artifacts:
     when: always
-    paths: [report, store]
+    access: developer  # or anyone could download the archive of a public project
+    paths: [report, failed-runs.tar.gz]
     reports:
       junit: report/junit.xml
 
@@ -25,7 +33,7 @@ splitbrain:
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"
   script:
-    - splitbrain campaign ready/pull-request.toml --env sim --gate --report junit,markdown --to report
+    - splitbrain campaign ready/pull-request.toml --env sim --gate --report junit,markdown,html --to report $SPLITBRAIN_ARCHIVE
 
 # Needs a runner with `privileged = true`, as every use of docker:dind does. On any other runner, remove `services` and
 # `variables`, and add `--env sim --points-hit 0`.
@@ -39,4 +47,4 @@ splitbrain-night:
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule"
   script:
-    - splitbrain campaign ready/night.toml --wall 9000 --gate --report junit,markdown --to report
+    - splitbrain campaign ready/night.toml --wall 9000 --gate --report junit,markdown,html --to report $SPLITBRAIN_ARCHIVE

@@ -1,4 +1,5 @@
-# A nightly campaign on containers. The store is cached, so what failed before runs first and the report knows what is new.
+# A nightly campaign on containers. The store's records are cached, so what failed before runs first and the report knows
+# what is new. Histories, logs and the files of nodes are not cached.
 # In another repository, replace `./` by the repository and version of this action.
 name: night
 on:
@@ -16,15 +17,27 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/cache/restore@v6
         with:
-          path: store
+          path: |
+            store/*/campaign.json
+            store/*/summary.json
+            store/*/*-*/job.json
+            store/*/*-*/row.json
+            store/.points
           key: splitbrain-store-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: splitbrain-store-
       - uses: ./
         with:
           plan: ready/night.toml
+          # The files of failed runs can contain secrets. With false, only the reports are uploaded.
+          upload-runs: true
       # A cache is otherwise saved only after a success, so the next night would know nothing of a failure.
       - if: always()
         uses: actions/cache/save@v6
         with:
-          path: store
+          path: |
+            store/*/campaign.json
+            store/*/summary.json
+            store/*/*-*/job.json
+            store/*/*-*/row.json
+            store/.points
           key: splitbrain-store-${{ github.run_id }}-${{ github.run_attempt }}

@@ -16,3 +16,5 @@ jobs:
       - uses: ./
         with:
           plan: ready/pull-request.toml
+          # The files of failed runs can contain secrets. With false, only the reports are uploaded.
+          upload-runs: true

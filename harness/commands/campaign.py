@@ -20,6 +20,7 @@ import msgspec
 from click.exceptions import Exit
 
 from splitbrain.harness.cleanup.undo_log import find_uncleaned_runs
+from splitbrain.harness.commands.archive import ArchiveFlag, prepare_archive, save_archive
 from splitbrain.harness.commands.console.flags import (
     ComposeFlag,
     axis_parameters,
@@ -115,6 +116,7 @@ def campaign_command(
     resume: Annotated[bool, Flag("--resume", help="Continue a campaign that was interrupted.")] = False,
     on_failure: Annotated[str | None, Flag(help="A shell command, called once per run with a new signature.")] = None,
     gate: Annotated[bool, Flag("--gate", help="Apply `splitbrain gate` to the campaign when it ends.")] = False,
+    archive: ArchiveFlag = None,
     dry_run: Annotated[bool, Flag("--dry-run", help="Show what would run, and how long it would take.")] = False,
     schema: Annotated[bool, Flag("--schema", help="Print the JSON schema of a plan.")] = False,
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
@@ -140,6 +142,8 @@ def campaign_command(
     gate_runner = _create_gate_runner(build_dataclass(GateOptions, flag_values), gate, options, terminal)
     if gate_runner is not None and not dry_run:
         gate_runner.remove_reports()
+    if not dry_run:
+        prepare_archive(archive, flag_values["to"])
     if resume:
         campaign, definition, loaded_plan = _load_campaign_to_resume(store, plan, options, shard_spec)
         executor = _create_executor(engine, scheduler, loaded_plan, terminal)
@@ -154,10 +158,13 @@ def campaign_command(
         executor = _create_executor(engine, scheduler, loaded_plan, terminal)
         _prune_store(store, loaded_plan, terminal)
         campaign, definition = _create_campaign(store, loaded_plan, shard_spec, terminal)
-    with nullcontext() if resume else _remove_if_start_fails(campaign):
+    with (
+        _archive_if_stopped(campaign, archive, terminal),
+        nullcontext() if resume else _remove_if_start_fails(campaign),
+    ):
         summary = _run_campaign(campaign, definition, loaded_plan, executor, on_failure, gate_runner, terminal)
     _prune_store(campaign.store, loaded_plan, terminal, campaign)
-    raise Exit(_report_results(campaign, summary, gate_runner, loaded_plan.gate, terminal))
+    raise Exit(_report_results(campaign, summary, gate_runner, loaded_plan.gate, archive, terminal))
 
 
 def parse_shard(text: str) -> tuple[int, int]:
@@ -306,6 +313,16 @@ def _remove_if_start_fails(campaign: CampaignDirectory) -> Iterator[None]:
         raise UsageError(f"the campaign could not start: {error}") from error
 
 
+@contextmanager
+def _archive_if_stopped(campaign: CampaignDirectory, archive: Path | None, terminal: Terminal) -> Iterator[None]:
+    """If the campaign ends early, as when CI cancels its job, still write the archive of the runs so far."""
+    try:
+        yield
+    except (KeyboardInterrupt, Interrupted, EnvironmentFailure):
+        save_archive(campaign, archive, terminal)
+        raise
+
+
 def _run_campaign(
     campaign: CampaignDirectory,
     definition: Definition,
@@ -347,11 +364,16 @@ def _run_campaign(
 
 
 def _report_results(
-    campaign: CampaignDirectory, summary: Summary, gate_runner: GateRunner | None, gate: Gate, terminal: Terminal
+    campaign: CampaignDirectory,
+    summary: Summary,
+    gate_runner: GateRunner | None,
+    gate: Gate,
+    archive: Path | None,
+    terminal: Terminal,
 ) -> int:
-    """Print the summary and return the exit code. With `--gate`, also evaluate the gate and write its reports.
+    """Print the summary, write the archive, and return the exit code.
 
-    The gate's decision is then printed too, and determines the exit code.
+    With `--gate`, also evaluate the gate and write its reports. Its decision is printed, and determines the exit code.
     """
     from splitbrain.harness.report.campaign.text import format_verdict_line, render_summary
 
@@ -363,10 +385,11 @@ def _report_results(
         terminal.lines(render_summary(summary, with_failures=result is None))  # the gate lists them
         terminal.verdict(summary.verdict, format_verdict_line(summary))
     if gate_runner is None or result is None:
+        save_archive(campaign, archive, terminal)
         return summary.verdict.exit_code
     if not terminal.json:
         print_decision(result, terminal)
-    gate_runner.report(result)
+    gate_runner.report(result, archive)
     return result.decision.verdict.exit_code
 
 

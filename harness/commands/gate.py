@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 import msgspec
 from click.exceptions import Exit
 
+from splitbrain.harness.commands.archive import ArchiveFlag, prepare_archive, save_archive
 from splitbrain.harness.commands.console.flags import dataclass_parameters, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
@@ -30,7 +31,13 @@ if TYPE_CHECKING:
     from splitbrain.harness.campaign.plan.schema import Gate
     from splitbrain.harness.stored_runs.row import Row
 
-REPORTS = {"junit": "junit.xml", "json": "gate.json", "markdown": "gate.md", "images": "failure-1.png"}
+REPORTS = {
+    "junit": "junit.xml",
+    "json": "gate.json",
+    "markdown": "gate.md",
+    "images": "failure-1.png",
+    "html": "campaign.html",
+}
 
 _RATE_OPTIONS = ("max_rate", "confidence", "max_unknown", "max_inconclusive")
 _COVERAGE_OPTIONS = (
@@ -81,7 +88,7 @@ class GateOptions:
         list[str] | None, Flag(help="A performance limit to meet, such as p99<500ms for latency; repeatable.")
     ] = None
     report: Annotated[
-        str | None, Flag(help="Reports to write, separated by commas: junit, json, markdown, images.")
+        str | None, Flag(help="Reports to write, separated by commas: junit, json, markdown, images, html.")
     ] = None
     to: Annotated[Path | None, Flag(help="The directory for reports; by default the campaign's directory.")] = None
     artefact: Annotated[
@@ -189,13 +196,14 @@ class GateRunner:
         accepted = ((row, failure) for row in rows for failure in row.failures if self.accepted.accepts(row, failure))
         return not all(current.accepts(row, failure) for row, failure in accepted)
 
-    def report(self, result: GateResult) -> None:
-        """Write the requested files and the GitHub annotations. A failure to do so does not change the decision."""
+    def report(self, result: GateResult, archive: Path | None = None) -> None:
+        """Write the requested files, the archive and the GitHub annotations. A failure does not change the decision."""
         options = self._options
         terminal = self._terminal
         terminal.best_effort(f"--write-baseline {options.write_baseline}", lambda: self._write_baseline(result.rows))
         terminal.best_effort("--report", lambda: self._write_reports(result))
-        self._annotate_on_github(result)
+        saved_archive = save_archive(result.campaign, archive, terminal)
+        self._annotate_on_github(result, saved_archive)
 
     def _write_baseline(self, rows: Sequence[Row]) -> None:
         """With `--write-baseline`, write a baseline that accepts what `rows` have, and print its new entries."""
@@ -232,7 +240,7 @@ class GateRunner:
                 raise UsageError(f"--to {to}: {error.strerror}; name a writable directory") from error
             self._terminal.say(f"wrote {path}")
 
-    def _annotate_on_github(self, result: GateResult) -> None:
+    def _annotate_on_github(self, result: GateResult, archive: Path | None) -> None:
         """Write annotations and a step summary in GitHub Actions, which reads commands from stderr too."""
         from splitbrain.harness.report.campaign import examples, github, markdown
 
@@ -241,8 +249,9 @@ class GateRunner:
             return
         self._terminal.runner_commands(github.render_annotations(result.decision))
         counterexamples = examples.explain_failures(result.campaign.store, result.decision.listed_failures)
+        archive_name = None if archive is None else archive.name
         report = markdown.render_gate_report(
-            result.campaign.name, result.decision, counterexamples, self._options.artefact
+            result.campaign.name, result.decision, counterexamples, self._options.artefact, archive_name
         )
         try:
             with path.open("a", encoding="utf-8") as file:
@@ -302,9 +311,9 @@ def _require_writable(baseline: Path | None, to: Path | None) -> None:
 
 
 def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
-    """Return the gate's report as JUnit XML, Markdown or JSON, depending on `kind`."""
+    """Return the gate's report as JUnit XML, Markdown or JSON, or the campaign's page, depending on `kind`."""
     from splitbrain.harness.report import shrink
-    from splitbrain.harness.report.campaign import examples, junit, markdown
+    from splitbrain.harness.report.campaign import examples, files, junit, markdown
     from splitbrain.harness.safety.hiding import hide_options_in_json
 
     name = result.campaign.name
@@ -313,6 +322,8 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
         return junit.render_junit(
             name, result.rows, decision, shrink.render_shrunk_runs(result.campaign.store, result.rows), accepted
         )
+    if kind == "html":
+        return files.render_standalone_page(result.campaign)
     if kind == "markdown":
         return markdown.render_gate_report(
             name, decision, examples.explain_failures(result.campaign.store, decision.listed_failures)
@@ -326,6 +337,7 @@ def gate_command(
     flag_values: dict[str, Any],
     *,
     campaign: Annotated[str, Argument(help="A campaign or a plan, by name or path.")],
+    archive: ArchiveFlag = None,
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only the decision, as a JSON object.")] = False,
 ) -> None:
@@ -346,11 +358,12 @@ def gate_command(
     terminal = Terminal(json)
     gate_runner = GateRunner(options, terminal)
     gate_runner.remove_reports()
+    prepare_archive(archive, options.to)
     directory, gate = find_campaign_for_gate(store, campaign, options.settings, time.time())
     result = gate_runner.decide(directory, gate)
     if json:
         terminal.document({"campaign": str(directory.path), **msgspec.to_builtins(result.decision)})
     else:
         print_decision(result, terminal)
-    gate_runner.report(result)
+    gate_runner.report(result, archive)
     raise Exit(result.decision.verdict.exit_code)

@@ -29,14 +29,14 @@ _TIMELINE = "timeline.txt"
 _LOCK = "lock"
 _JOB_FILES = (_OUTPUT, store.CHECK_STATE, "row.json", "job.json")
 _CAMPAIGN_FILES = (
-    *("report.md", store.PAGE, "junit.xml", "gate.json", "gate.md"),
+    *("report.md", store.PAGE, "junit.xml", "gate.json", "gate.md", "campaign.html"),
     *(store.SUMMARY, _LOCK, CAMPAIGN_FILE),
 )
 _WRITTEN_IN_PLACE = frozenset({store.HISTORY, store.REPORT, _OUTPUT, _LOCK})
 """These never have a temporary file."""
 
 _HEADER_PATTERNS = {
-    store.PAGE: rb"<!doctype html>\n(?:.*\n){4}.*default-src 'none'; script-src 'sha256-.*'; style-src 'unsafe-inline'",
+    ".html": rb"<!doctype html>\n(?:.*\n){4}.*default-src 'none'; script-src 'sha256-.*'; style-src 'unsafe-inline'",
     "report.md": rb"# .*\n\n\d+ runs: \d+ valid, ",
     "gate.md": rb"# .*: gate (?:not )?passed \(",
     "gate.json": rb'\{\n  "campaign": ".*",\n  "verdict": ',

@@ -11,7 +11,11 @@ from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.failures import ListedFailure, count_flaky
 from splitbrain.harness.campaign.warnings import group_warnings
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.report.campaign.earlier import describe_first_bad_version, load_campaign_history
+from splitbrain.harness.report.campaign.earlier import (
+    CampaignHistory,
+    describe_first_bad_version,
+    load_campaign_history,
+)
 from splitbrain.harness.report.campaign.markdown import (
     render_changes,
     render_failure_table,
@@ -31,9 +35,7 @@ from splitbrain.harness.stored_runs.row import Row, count_outcomes
 
 def write_campaign_reports(campaign: CampaignDirectory) -> None:
     """Write `report.md` and `report.html` for a finished campaign, from its rows and those of earlier campaigns."""
-    with catalogue.open_catalogue(campaign.store) as index:
-        index.refresh()
-        history = load_campaign_history(campaign, index)
+    history = _load_history(campaign)
     rows = history.completeness.rows
     missing = history.completeness.planned.missing
     text = render_campaign_report(campaign.name, rows, history.previous_rows, history.all_rows, missing, campaign.store)
@@ -42,6 +44,17 @@ def write_campaign_reports(campaign: CampaignDirectory) -> None:
             replace_file(path, content.encode(errors="backslashreplace"))
         except OSError as error:
             raise EnvironmentFailure(f"{path} cannot be written: {error.strerror}") from error
+
+
+def render_standalone_page(campaign: CampaignDirectory) -> str:
+    """Render the campaign's page for readers who do not have its store."""
+    return render_campaign_page(_load_history(campaign), is_standalone=True)
+
+
+def _load_history(campaign: CampaignDirectory) -> CampaignHistory:
+    with catalogue.open_catalogue(campaign.store) as index:
+        index.refresh()
+        return load_campaign_history(campaign, index)
 
 
 def render_campaign_report(

@@ -17,16 +17,20 @@ from splitbrain.harness.report.campaign.text import (
 )
 from splitbrain.harness.report.campaign.warnings import build_warning_tables, describe_other_warnings
 from splitbrain.harness.safety.escape import markdown as escape
-from splitbrain.harness.safety.escape import terminal
+from splitbrain.harness.safety.escape import shell, terminal
 
 
 def render_gate_report(
-    name: str, decision: GateDecision, explanations: Mapping[int, Sequence[str]] = {}, artefact: str | None = None
+    name: str,
+    decision: GateDecision,
+    explanations: Mapping[int, Sequence[str]] = {},
+    artefact: str | None = None,
+    archive: str | None = None,
 ) -> str:
     """Render the report of a gate: the decision first, then the failures, the warnings and all findings.
 
     `explanations` maps the number of a failure, counted from 1, to the lines that explain it. `artefact` is the name of
-    the CI artefact that contains the images.
+    the CI artefact that contains the reports, and `archive` that of the file with the failed runs.
     """
     status = "passed" if decision.passed else "not passed"
     counts = ", ".join(f"{count} {kind}" for kind, count in decision.counts.items())
@@ -42,14 +46,24 @@ def render_gate_report(
             "Accepted failures that did not occur", [f"- {escape(str(entry))}" for entry in decision.unused]
         )
     lines += [line for notice in decision.notices for line in (f"{escape(notice)}.", "")]
-    if artefact and decision.failures:
-        lines += [f"The artefact {escape(artefact)} has an image of each, and the pages of all runs.", ""]
+    if artefact:
+        lines += [f"The reports are in the artefact {escape(artefact)}.", ""]
+    if archive:
+        lines += _render_archive_advice(name, decision, archive)
     lines += render_warnings(decision.warnings)
     lines += [
         line for entry in decision.unused_warnings for line in (escape(f"Accepted, but did not occur: {entry}."), "")
     ]
     lines += render_section("Checks", render_table(["check", "verdict", "reason"], list_findings(decision)))
     return "\n".join(lines)
+
+
+def _render_archive_advice(name: str, decision: GateDecision, archive: str) -> list[str]:
+    """Return the commands that unpack the archive and show the first failure, or the campaign if it has none."""
+    shown = decision.listed_failures[0].example.run if decision.failures else name
+    commands = [f"tar -xzf {shell(f'./{archive}')}", f"splitbrain show {shell(f'store/{shown}')}"]
+    text = f"The files of the failed runs are in {escape(archive)}, which can contain secrets. Download it, and run:"
+    return [text, "", *render_code_block(commands), ""]
 
 
 def render_warnings(groups: Sequence[WarningGroup]) -> list[str]:

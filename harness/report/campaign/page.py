@@ -51,8 +51,8 @@ _MAX_FLAKY_TESTS = 10
 _SECONDARY_VIOLATION_NOTE = "This is not the first violation of the run. Its page shows all of them."
 _MAX_LINKS = 200
 
-Link = Callable[[str], str]
-"""Maps the path of a run or campaign in the store to the URL of its page."""
+Link = Callable[[str], str | None]
+"""Maps the path of a run or campaign in the store to the URL of its page, or to None if readers cannot reach it."""
 
 _MAX_MARKS_PER_CELL = 400
 """If a cell has more runs than this, only the runs that are not valid get a mark."""
@@ -64,9 +64,12 @@ _WIDTH = 1060
 _MAX_COLUMN_WIDTH = 40
 
 
-def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> str:
-    """Render the page. Without `link`, its URLs are file paths relative to the campaign's directory."""
-    url_for = link or (lambda path: _build_relative_url(history, path))
+def render_campaign_page(history: CampaignHistory, link: Link | None = None, is_standalone: bool = False) -> str:
+    """Render the page. Without `link`, its URLs are file paths relative to the campaign's directory.
+
+    A page that `is_standalone` has no links, and no commands that need the store.
+    """
+    url_for = link or (lambda path: None if is_standalone else _build_relative_url(history, path))
     completeness = history.completeness
     plan = completeness.definition.load_plan()
     decision = evaluate_gate(completeness.rows, plan.gate, planned=completeness.planned)
@@ -78,7 +81,7 @@ def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> 
         heading=explain_verdict(summary),
         sentence="" if decision.failures else f"{decision.statement[:1].upper()}{decision.statement[1:]}.",
         notes=[_describe_campaign(history, plan.name), *format_notes(describe_campaign_coverage(summary.coverage))],
-        commands=_suggest_commands(history),
+        commands=[] if is_standalone else _suggest_commands(history),
         main="".join([*_render_sections(history, decision, url_for), *point_tables]),
         scripts=["copy"],
     )
@@ -130,7 +133,7 @@ def _render_warnings(table: Table, url_for: Link) -> str:
     rows = [
         [
             *map(escape_html, (count, name, message, advice)),
-            *(f'<a href="{escape_html(url_for(run))}">{escape_html(run.rpartition("/")[2])}</a>' for run in runs),
+            *(_render_link(url_for(run), run.rpartition("/")[2]) for run in runs),
         ]
         for count, name, message, advice, *runs in table.rows
     ]
@@ -148,12 +151,13 @@ def _render_failure(failure: ListedFailure, history: CampaignHistory, url_for: L
     ]
     drawn = read_drawn_settings(history.campaign.store, example)
     settings = f", with the drawn settings {drawn}" if drawn else ""
+    url = url_for(example.run)
     reason = example.reason if failure.signature == example.signature else _SECONDARY_VIOLATION_NOTE
     return (
         f'<section class="evidence"><h3><span class="count">{failure.count} &times;</span> '
         f"{escape_html(failure.title)}</h3>"
         f"<p>{escape_html(reason)}</p>"
-        f'<p><a href="{escape_html(url_for(example.run))}">See seed {escape_html(example.seed)}</a> '
+        f"<p>{_render_link(url, f'See seed {example.seed}' if url else f'Seed {example.seed}')} "
         f"of {escape_html(example.cell)}{escape_html(settings)}. "
         f'<span class="note">First bad version: {escape_html(first_bad_version)}.</span></p>'
         + _render_list(describe_conditions(failure.profiles, failure.points))
@@ -168,8 +172,8 @@ def _render_shrunk_run(failure: ListedFailure, history: CampaignHistory, url_for
     """Render the shrunk run of the failure's example, with a link. Empty if it was not shrunk."""
     example = failure.example
     lines = "\n".join(map(escape_html, render_shrunk_run(history.campaign.store / example.run, failure.signature)))
-    address = escape_html(url_for(f"{example.run}/{SHRUNK}"))
-    return f'<p>Shrunk to <a href="{address}">this run</a>:</p><pre tabindex="0">{lines}</pre>' if lines else ""
+    link = _render_link(url_for(f"{example.run}/{SHRUNK}"), "this run")
+    return f'<p>Shrunk to {link}:</p><pre tabindex="0">{lines}</pre>' if lines else ""
 
 
 def _render_changes(history: CampaignHistory, url_for: Link) -> str:
@@ -191,8 +195,7 @@ def _render_changes(history: CampaignHistory, url_for: Link) -> str:
         ]
         for slowdown in comparison.slower
     ]
-    url = escape_html(url_for(history.previous_name))
-    intro = f'<p>Compared with <a href="{url}">{escape_html(history.previous_name)}</a>'
+    intro = f"<p>Compared with {_render_link(url_for(history.previous_name), history.previous_name)}"
     if not rows:
         return render_section("Since the last campaign", f"{intro}: the same failures, and no cell is slower.</p>")
     return render_section(
@@ -205,7 +208,7 @@ def _render_slowest_runs(rows: Sequence[Row], axes: Sequence[str], url_for: Link
     slowest = sorted(rows, key=lambda row: -row.seconds)[:_MAX_SLOWEST_RUNS]
     cells = [
         [
-            f'<a href="{escape_html(url_for(row.run))}">{escape_html(row.seed)}</a>',
+            _render_link(url_for(row.run), row.seed),
             f"{row.seconds:.1f} s",
             _format_p99(row),
             escape_html(_format_axes(row.cell, axes)),
@@ -226,7 +229,7 @@ def _render_flaky_tests(history: CampaignHistory, url_for: Link) -> str:
     flaky = sorted((test for test in find_repeated_tests(history.all_rows) if test.flaky), key=lambda test: -test.runs)
     cells = [
         [
-            f'<a href="{escape_html(url_for(test.example.run))}">{escape_html(test.seed)}</a>',
+            _render_link(url_for(test.example.run), test.seed),
             f"{test.invalid} of {test.runs}",
             escape_html(test.version or "unknown"),
             escape_html(test.cell),
@@ -240,13 +243,18 @@ def _render_list(items: Sequence[str]) -> str:
     return f"<ul>{''.join(f'<li>{escape_html(item)}</li>' for item in items)}</ul>" if items else ""
 
 
+def _render_link(url: str | None, text: object) -> str:
+    """Render a link, or only its text if there is no URL."""
+    return escape_html(text) if url is None else f'<a href="{escape_html(url)}">{escape_html(text)}</a>'
+
+
 def _build_relative_url(history: CampaignHistory, path: str) -> str:
     """Return the relative URL of the page of a run or campaign, or of its directory if it has no page."""
     page = PAGE if (history.campaign.store / path / PAGE).exists() else ""
     return f"../{quote(path)}/{page}"
 
 
-def _render_matrix(cells: Sequence[Cell], rows: Sequence[Row], url_for: Callable[[str], str]) -> str:
+def _render_matrix(cells: Sequence[Cell], rows: Sequence[Row], url_for: Link) -> str:
     """Render a table with a mark for each run. The axis with the most values forms the rows, the others the columns.
 
     If that would be too many columns, there is a row for each cell instead.
@@ -301,7 +309,7 @@ def _format_axis_value(cell: Cell, axis: str) -> str:
     return "default" if value in (None, UNSET) else format_value(value)
 
 
-def _render_cell(rows: Sequence[Row], url_for: Callable[[str], str]) -> str:
+def _render_cell(rows: Sequence[Row], url_for: Link) -> str:
     """Render one cell of the matrix: a mark for each run by seed, and the counts of outcomes other than valid.
 
     In a large cell, valid runs get no mark.
@@ -317,19 +325,24 @@ def _render_cell(rows: Sequence[Row], url_for: Callable[[str], str]) -> str:
     return f'{_render_marks(shown, url_for)}<span class="note">{escape_html(summary)}</span>'
 
 
-def _render_marks(rows: Iterable[Row], url_for: Callable[[str], str]) -> str:
+def _render_marks(rows: Iterable[Row], url_for: Link) -> str:
     """Return a mark for each run, which links to its page."""
     return f'<div class="runs">{"".join(_render_mark(row, url_for) for row in rows)}</div>'
 
 
-def _render_mark(row: Row, url_for: Callable[[str], str]) -> str:
+def _render_mark(row: Row, url_for: Link) -> str:
     """Render a run as an empty link that is styled by its verdict."""
     name = escape_html(f"{row.verdict}: seed {row.seed}, {row.cell}")
-    url = escape_html(url_for(row.run))
-    return f'<a class="run {row.verdict.value}" href="{url}" title="{name}" aria-label="{name}"></a>'
+    target = _render_target(url_for(row.run))
+    return f'<a class="run {row.verdict.value}" {target} title="{name}" aria-label="{name}"></a>'
 
 
-def _render_trend(campaigns: Sequence[CampaignCounts], current: str, url_for: Callable[[str], str]) -> str:
+def _render_target(url: str | None) -> str:
+    """Return the attribute that makes a mark a link. Without a URL the mark is an image, so that its label is read."""
+    return 'role="img"' if url is None else f'href="{escape_html(url)}"'
+
+
+def _render_trend(campaigns: Sequence[CampaignCounts], current: str, url_for: Link) -> str:
     """Render one bar per campaign, newest on the right: invalid runs above the axis, runs without a verdict below."""
     shown = list(reversed(campaigns[:_MAX_CAMPAIGNS]))
     invalid = [campaign.counts.get(Outcome.INVALID, 0) for campaign in shown]
@@ -371,7 +384,7 @@ def _render_trend_column(
     scale: float,
     counts: tuple[int, int],
     is_current: bool,
-    url_for: Callable[[str], str],
+    url_for: Link,
 ) -> str:
     """Render the bar of one campaign as SVG. `base` is the y coordinate of the axis, and `scale` the height per run.
 
@@ -395,8 +408,8 @@ def _render_trend_column(
     if not invalid and not no_verdict:
         parts.append(f'<circle class="valid" cx="{middle:.1f}" cy="{base:.1f}" r="2.5"/>')
     mark = ' class="current"' if is_current else ""
-    url = escape_html(url_for(campaign.name))
-    return f'<a href="{url}" aria-label="{name}"{mark}><title>{name}</title>{"".join(parts)}</a>'
+    target = _render_target(url_for(campaign.name))
+    return f'<a {target} aria-label="{name}"{mark}><title>{name}</title>{"".join(parts)}</a>'
 
 
 def _format_start_time(campaign: CampaignCounts) -> str:

@@ -148,8 +148,9 @@ def test_the_key_of_the_cached_wheel_changes_with_the_sources_only(tmp_path):
 def test_each_job_of_a_matrix_has_an_artefact_of_its_own():
     action = yaml(ACTION)
     assert "strategy.job-index" in action["inputs"]["artefact"]["default"]
-    (uploaded,) = [step for step in action["runs"]["steps"] if "upload-artifact" in step.get("uses", "")]
-    assert (uploaded["if"], uploaded["with"]["name"]) == ("always()", "${{ inputs.artefact }}")
+    uploads = [step for step in action["runs"]["steps"] if "upload-artifact" in step.get("uses", "")]
+    assert [step["with"]["name"] for step in uploads] == ["${{ inputs.artefact }}", "${{ inputs.artefact }}-runs"]
+    assert all(step["if"].startswith("always()") for step in uploads)
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed")
@@ -210,6 +211,8 @@ def test_every_script_ends_as_its_own_campaign_does(script, tmp_path):
     (tmp_path / "ready").mkdir()
     environment = {**os.environ, "PATH": f"{SCRIPTS}:{os.environ['PATH']}", "STORE": "store", "ARTEFACT": "all"}
     environment["GITHUB_STEP_SUMMARY"] = str(tmp_path / "summary.md")
+    environment |= {"UPLOAD_RUNS": "true", "RUNNER_TEMP": str(tmp_path), "GITHUB_OUTPUT": str(tmp_path / "output")}
+    environment |= yaml(GITLAB)["variables"]
     (line,) = commands()[script]
 
     def night(plan):

@@ -62,7 +62,7 @@ def test_the_workflow_is_valid_and_gives_the_action_its_plan(project):
     done = CliRunner().invoke(check_jsonschema.main, ["--builtin-schema", "vendor.github-workflows", WORKFLOW])
     assert done.exit_code == 0, done.output
     workflow, action = (YAML(typ="safe").load(path) for path in (project / WORKFLOW, ROOT / "action.yml"))
-    inputs = workflow["jobs"]["campaign"]["steps"][-1]["with"]
+    (inputs,) = [step["with"] for step in workflow["jobs"]["campaign"]["steps"] if step.get("uses") == "./.splitbrain"]
     assert inputs.keys() <= action["inputs"].keys()
     assert (project / inputs["plan"]).is_file()
 

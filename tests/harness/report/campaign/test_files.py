@@ -330,7 +330,7 @@ def test_on_github_it_annotates_and_fills_the_summary(splitbrain, broken, monkey
     text = (tmp_path / "summary.md").read_text()
     assert "gate not passed" in text
     assert "```text\nshortest failing window of key" in text
-    assert "The artefact splitbrain-night has an image of each" in text
+    assert "artefact splitbrain-night" in text
 
 
 @pytest.mark.integration
