@@ -37,6 +37,7 @@ nav:
   - Tutorial: tutorial.md
   - How-to guides:
       - Run a test: running.md
+      - Run a test without Linux: container.md
       - Test a Compose project: compose.md
       - Write a client in any language: clients.md
       - Test your own system: systems.md

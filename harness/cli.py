@@ -41,6 +41,7 @@ _COMMANDS_BY_TASK = {
         "run": ("run:run_command", "Run one test: a workload under faults, then check the history."),
         "check": ("check.command:check_command", "Check recorded histories from any source."),
         "demo": ("demo:demo_command", "Test a correct Raft, then one with a deliberate bug."),
+        "container": ("container.command:container_command", "Run a command in a Linux container, as on macOS."),
     },
     "Run many tests": {
         "campaign": ("campaign:campaign_command", "Run every combination of options with many seeds."),
@@ -94,15 +95,13 @@ def build_application(arguments: list[str]) -> click.Group:
     Raises `UsageError` if that command does not work on this platform.
     """
     called = next((word for word in arguments if not word.startswith("-")), None)
-    if called in COMMANDS and called != "check" and (reason := needs_linux()):
-        raise UsageError(f"`splitbrain {called}` {reason}; only `splitbrain check` and simulate() work here")
+    if called in COMMANDS:
+        _require_platform(called)
     return _Application(
         "splitbrain",
         commands={
-            name: build_command(load_command(location), name, summary)
-            if name == called
-            else click.Command(name, short_help=summary)
-            for name, (location, summary) in COMMANDS.items()
+            name: _build_called_command(name) if name == called else click.Command(name, short_help=summary)
+            for name, (_, summary) in COMMANDS.items()
         },
         callback=_require_command,
         invoke_without_command=True,
@@ -111,6 +110,25 @@ def build_application(arguments: list[str]) -> click.Group:
         "linearizability and other consistency properties.",
         epilog=f"Exit codes: {LEGEND}.",
     )
+
+
+def _require_platform(name: str) -> None:
+    """Raise `UsageError` if the command does not work on this platform, and say how to run it all the same."""
+    reason = needs_linux()
+    if reason is None or name == "check":
+        return
+    if sys.platform == "win32":  # whose paths a Linux container cannot have
+        raise UsageError(f"`splitbrain {name}` {reason}; run it in WSL 2, with `splitbrain container` if necessary")
+    if name != "container":
+        raise UsageError(f"`splitbrain {name}` {reason}; to run it with Docker, write `splitbrain container {name}`")
+
+
+def _build_called_command(name: str) -> click.Command:
+    location, summary = COMMANDS[name]
+    command = build_command(load_command(location), name, summary)
+    # The options after the first argument of `container` belong to the command that it runs.
+    command.allow_interspersed_args = name != "container"
+    return command
 
 
 _EAGER_FLAG: dict[str, bool] = {"is_flag": True, "is_eager": True, "expose_value": False}

@@ -95,6 +95,13 @@ def test_the_command_and_its_options_exist(line):
     if name in ("--help", "--version"):
         return
     assert name in COMMANDS
+    if name == "container":  # its own options precede the command that it runs, and each has a value
+        while rest and rest[0].startswith("--"):
+            assert rest[0] in options_of(name)
+            rest = rest[2:]
+        if not rest or rest[0] == "pytest":
+            return
+        name, *rest = rest
     given = {word.split("=")[0] for word in rest if word.startswith("--")}
     assert given <= options_of(name)
 

@@ -130,11 +130,12 @@ def test_the_api_and_the_pytest_plugin_work(python, platform, tmp_path):
 
 @elsewhere
 def test_every_other_command_says_in_one_line_that_it_needs_linux(python, platform):
-    names = [name for name in COMMANDS if name != "check"]
+    names = [name for name in COMMANDS if name != "check" and (name, platform) != ("container", "darwin")]
     done = python("-c", f"from splitbrain.harness.cli import call; print({{call([name]) for name in {names}}})")
     assert done.stdout == "{254}\n"
     for name, line in zip(names, done.stderr.splitlines(), strict=True):
         assert line.startswith(f"splitbrain: `splitbrain {name}` needs Linux, and this platform is {platform};")
+        assert "`splitbrain container" in line
 
 
 def test_several_pipes_are_checked_whatever_the_default_start_method_is(tmp_path):
