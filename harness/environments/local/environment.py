@@ -22,7 +22,7 @@ from splitbrain.harness.agent.layers import remove_leftovers
 from splitbrain.harness.agent.mounts import unmount
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.environments.local import mounts, namespaces, users
+from splitbrain.harness.environments.local import mounts, namespaces, staging, users
 from splitbrain.harness.environments.local.network import NodeNetworks
 from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.environments.real.rpc import Channel
@@ -72,6 +72,7 @@ class LocalEnvironment(AgentEnvironment):
         self._disks: list[str] = []
         self._networks: NodeNetworks | None = None
         self._private_tmps: dict[Node, mounts.PrivateTmp] = {}
+        self._staged: staging.StagedDirectories | None = None
         self._aliases: Path | None = None
         """The directory in which the nodes' directories are mounted a second time, if other users need that."""
 
@@ -144,6 +145,8 @@ class LocalEnvironment(AgentEnvironment):
         try:
             for directory in directories:
                 directory.mkdir(parents=True, exist_ok=True)
+            if not staging.can_hold_sockets(root):
+                self._staged = staging.StagedDirectories(directories, _PREFIX)
             if may_switch_user and not mounts.is_reachable_by_all(directories[0]):
                 self._aliases = mounts.mount_aliases(directories)
         except OSError as error:
@@ -209,6 +212,10 @@ class LocalEnvironment(AgentEnvironment):
             aliases = self._aliases
             self._aliases = None
             unmount(aliases)
+        if self._staged is not None:
+            staged = self._staged
+            self._staged = None
+            await asyncio.to_thread(staged.restore)
         await self.reclaim(self.cleanup_record(), self.say)
 
     def _kept_directories(self) -> list[str]:

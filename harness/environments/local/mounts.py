@@ -111,6 +111,11 @@ def mount_aliases(directories: Sequence[Path]) -> Path | None:
     return parent
 
 
+def bind(source: Path, target: Path) -> None:
+    """Show the directory `source` at `target`."""
+    _mount(str(source), target, flags=_RECURSIVE_BIND)
+
+
 def _is_empty_directory(path: Path) -> bool:
     return not path.is_symlink() and path.is_dir() and os.access(path, os.R_OK) and not any(path.iterdir())
 
