@@ -71,3 +71,11 @@ cli("gate", night, code=1)
 for baseline in ("earlier.json", "later.json"):
     assert "madeup" not in cli("gate", night, "--baseline", baseline, both=True)
 needs(cli_json("export", night / "000-1", "--system", "kv.py", "--bug-report", "report"), "to_check")
+
+# A run that has ended without results.
+del os.environ["DB_PASSWORD"]
+run = night / "000-1"
+(run / "results.json").unlink()
+(run / "n1" / "node.log").write_text("refused Made-up-7391\n")
+(run / "secret-places.json").write_text('[{"name": "API_KEY", "log": "n1/node.log", "offset": 8, "length": 12}]')
+assert "refused $API_KEY" in cli("show", run, "--timeline")

@@ -83,7 +83,7 @@ def night(request, tmp_path_factory):
     copy_adapter(directory)
     (directory / "plan.toml").write_text(PLAN.format(environment=request.param, token=SHELL["SETTING"]))
     (directory / "shared").mkdir()
-    reports = ("--gate", "--report", "junit,json,markdown,images", "--to", "shared")
+    reports = ("--gate", "--report", "junit,json,markdown,images,html", "--to", "shared")
     hook = ("--on-failure", "env | grep ^SPLITBRAIN_ | tee -a shared/hook.txt; echo $DB_PASSWORD")
     with with_secrets(GITHUB_ACTIONS="true", GITHUB_STEP_SUMMARY=str(directory / "shared" / "summary.md")):
         run(directory, "campaign", "plan.toml", "--dry-run", "--json")
