@@ -82,7 +82,7 @@ _LOOSE_SYNTAXES = (
     rf"""[ \t]+(?:\S+[ \t]+)??(?P<value>[^\s"'#{{=:]\S*?){_LINE_END}""",  # stats auth VALUE
     rf"[ \t]+(?![#{{:]){_BARE}",  # with password VALUE on n1
 )
-_PHRASE = rf"""[ \t]*[=:][ \t]+(?P<value>[^\s"'`&!|>\[{{]\S*(?: +[^\s#;/=]+){{1,20}}?){_LINE_END}"""
+_PHRASE = rf"""[ \t]*[=:][ \t]+(?P<value>[^\s"'`$&!|>\[{{]\S*(?: +[^\s#;/=]+){{1,20}}?){_LINE_END}"""
 """A value without quotes that has spaces: `password: correct horse`."""
 
 _WITHOUT_KEY = (
@@ -164,7 +164,7 @@ def _read_values(text: str, key: re.Match[str]) -> Iterator[Credential]:
         return re.compile(pattern, _FLAGS).match(text, key.end())
 
     for preceding, following in _SYNTAXES:
-        if (match := match_after(following)) and re.search(preceding, before, _FLAGS):
+        if re.search(preceding, before, _FLAGS) and (match := match_after(following)):
             phrase = None if before.strip(" \t-") else match_after(_PHRASE)
             # The further words may also be a remark.
             yield describe(match, is_doubtful=phrase is not None)
