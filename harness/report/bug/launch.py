@@ -21,6 +21,10 @@ from splitbrain.harness.systems.support import declares
 SOURCE_SUFFIXES = (".py", ".sh", ".js", ".mjs", ".ts", ".rb", ".pl", ".lua", ".php", ".go", ".java", ".clj", ".exs")
 _SYSTEM_DIRECTORIES = ("/bin/", "/sbin/", "/usr/")
 _PROGRAM_SUFFIXES = (*SOURCE_SUFFIXES, ".jar", ".so")
+_NETWORK_NOTE = (
+    "The nodes get a private network if you have user namespaces or are root. Otherwise they listen only on loopback. "
+    "The script's first line says which applies."
+)
 
 
 class NoScriptError(Exception):
@@ -85,14 +89,13 @@ def launch_processes(draft: Draft, restart: Restart) -> Launch:
         )
 
     guard = _format_guard(layout)
-    locations = [node.location for node in layout.nodes]
+    notes.append(_NETWORK_NOTE)
     if layout.client_address is None:
-        checks = [f"require_free {location.address} {location.port}" for location in locations]
-        return Launch([*guard, "enter_copy"], [*aliases, *checks], nodes, notes)
-    notes.append("For the nodes' private network, it needs `ip`, and either user namespaces or root.")
+        return Launch([*guard, "enter_copy"], aliases, nodes, notes)
+    locations = [node.location for node in layout.nodes]
     hosts = [f"{location.name}={location.address}" for location in locations]
     connect = shlex.join(["connect", layout.client_address, *hosts])
-    return Launch([*guard, "enter_copy isolated"], [*aliases, connect], nodes, notes)
+    return Launch([*guard, "enter_copy bridged"], [*aliases, connect], nodes, notes)
 
 
 def _list_outside_needs(draft: Draft) -> list[str]:

@@ -82,7 +82,7 @@ class _ProjectWriter:
 
         lines = [draft.quote(["require_image", image]) for image in self._built]
         lines += [draft.quote(["pull_image", image]) for image in self._pulled]
-        lines.append(f"create_network {draft.layout.subnet}")
+        lines += ["ignore_engine_proxies", f"create_network {draft.layout.subnet}"]
         lines += files.write(model)
         text = json.dumps(model, indent=1, ensure_ascii=False) + "\n"
         lines += draft.values.write_file(draft.directory / _MODEL, text, is_for_container=True)

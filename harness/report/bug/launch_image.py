@@ -15,7 +15,7 @@ ENTRY = (". ./support/containers.sh", "enter_copy containers")
 
 def launch_image(draft: Draft, restart: Restart) -> Launch:
     images = {str(draft.system.image)}
-    network = [f"create_network {draft.layout.subnet}"]
+    network = ["ignore_engine_proxies", f"create_network {draft.layout.subnet}"]
     nodes = {}
     for node in draft.layout.nodes:
         data = restart.data.get(node.location.name)

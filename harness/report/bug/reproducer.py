@@ -19,6 +19,7 @@ from splitbrain.harness.report.bug.launch_compose import launch_compose
 from splitbrain.harness.report.bug.launch_image import launch_image
 from splitbrain.harness.report.bug.saved_data import Restart
 from splitbrain.harness.report.bug.support.check import Symptom
+from splitbrain.harness.report.bug.support.clients import is_proxy_variable
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.description import NodeDescription
 
@@ -31,7 +32,7 @@ _HEADER = """\
 # The exit status is 1 if the failure shows, 0 if it does not, and 2 if the attempt was inconclusive.
 cd "$(dirname "$0")" || exit 2
 """
-_CONTAINER_SUPPORT = ("containers.sh", "compose.sh", "exec.sh", "subnet.py")
+_CONTAINER_SUPPORT = ("containers.sh", "compose.sh", "engine_settings.py", "exec.sh", "subnet.py")
 
 
 class Script(NamedTuple):
@@ -71,7 +72,8 @@ def write_reproducer(draft: Draft, restart: Restart, symptom: Symptom) -> Script
         commands = [shlex.join(["select_node", name]), *clients, *start]
         body += ["(", *(f"    {command}" for command in commands), ") &"]
 
-    lines = ["set -e", ". ./support/cluster.sh", *launch.entry]
+    needed_proxies = sorted(filter(is_proxy_variable, draft.values.needed))
+    lines = ["set -e", ". ./support/cluster.sh", shlex.join(["ignore_proxies", *needed_proxies]), *launch.entry]
     lines += [*draft.values.format_preamble(), *body, "python3 -m support.check"]
     script = draft.directory / SCRIPT
     script.write_text(_HEADER + "".join(f"{line}\n" for line in lines), encoding="utf-8")

@@ -22,6 +22,9 @@ Outcome = Literal["reproduced", "not reproduced", "not tried"]
 _NAMESPACES = ("unshare", "--net", "--ipc", "--pid", "--kill-child", "--mount-proc")
 _MAX_OUTPUT_BYTES = 1 << 16
 _END_TIMEOUT_S = 10
+_PROXY_NAMES = ("http_proxy", "https_proxy", "all_proxy", "grpc_proxy")
+_PROXIES = dict.fromkeys([*_PROXY_NAMES, *map(str.upper, _PROXY_NAMES)], "http://127.0.0.1:9")
+"""A reader may have proxies. Nothing listens on this port in the private network, so a script that uses them fails."""
 
 _INIT = f"""
 # Saved data may name the paths that it had in the run.
@@ -49,14 +52,14 @@ class Verification(NamedTuple):
 
 
 def verify(report: Path, run: Path, variables: Mapping[str, str], limit_s: float) -> Verification:
-    """Run the script with only these variables and `PATH`. It makes its own copy of the report."""
+    """Run the script with only these variables, `PATH` and useless proxies. It makes its own copy of the report."""
     if sys.platform != "linux":
         return Verification("not tried", "private namespaces need Linux")
     with TemporaryDirectory(prefix="splitbrain-verify-", dir=os.environ.get("TMPDIR", "/var/tmp")) as scratch:
         os.chmod(scratch, 0o711)  # a node may switch to another user
         # Our Python has the libraries of the user's client.
         path = [os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin"]
-        environment = {**variables, "PATH": os.pathsep.join(path), "TMPDIR": scratch}
+        environment = {**_PROXIES, **variables, "PATH": os.pathsep.join(path), "TMPDIR": scratch}
         with Path(scratch, "output").open("w+b") as output:
             try:
                 status = _run_isolated(report, run, environment, output, limit_s)

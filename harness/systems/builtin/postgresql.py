@@ -47,7 +47,11 @@ major=$("$server" --version | sed -E 's/[^0-9]*([0-9]+).*/\\1/')
 # PostgreSQL refuses to run as root. Where the kernel allows that, we become another user in a namespace of our own.
 # It must be one with an account, since initdb looks up its name.
 become="unshare --user --ipc --map-user=$(id -u postgres 2>/dev/null || id -u nobody)"
-if ! $become true 2>/dev/null; then
+if $become true 2>/dev/null; then
+    :
+elif [ "$(id -u)" != 0 ]; then
+    become=
+else
     # libfaketime, if it is loaded, shares memory with the programs that are started, and another user has no access.
     become="env -u FAKETIME_SHARED -u LD_PRELOAD setpriv --reuid=postgres --regid=postgres --clear-groups"
     become="$become env LD_PRELOAD=${LD_PRELOAD:-}"; chown -R postgres .

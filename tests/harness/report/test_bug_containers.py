@@ -268,6 +268,16 @@ def test_a_project_gets_its_values_unchanged_and_leaves_the_teams_data_alone(tea
     assert "ports" not in services["kv"]
 
 
+def test_the_reader_s_proxies_reach_no_container(team, tmp_path):
+    proxy = "http://127.0.0.1:9"
+    (tmp_path / "config.json").write_text(json.dumps({"proxies": {"default": {"httpProxy": proxy}}}))
+    plugins = Path(os.environ.get("DOCKER_CONFIG", Path.home() / ".docker"), "cli-plugins")
+    (tmp_path / "cli-plugins").symlink_to(plugins)
+    report = export_with_key(team, "proxies")
+    (report / "mounted-files/project/conf/start.sh").write_text('#!/bin/sh\nenv | grep -i _proxy= || exec python3 "$@"')
+    finish(start(report, DOCKER_CONFIG=str(tmp_path), https_proxy=proxy, **SECRETS), 1)
+
+
 def test_secrets_and_keys_stay_out_and_are_asked_for(team):
     report = export(team, COMPOSE)
     text = "".join(path.read_text(errors="replace") for path in report.rglob("*") if path.is_file())

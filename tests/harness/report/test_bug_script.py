@@ -11,13 +11,22 @@ from pathlib import Path
 
 import pytest
 
-from support import restarted_store
+from support.bug_reports import (
+    ADAPTER,
+    WRITES,
+    assert_reproduced,
+    export,
+    fail,
+    follow,
+    leads_with_script,
+    list_processes_in,
+    restart,
+    subclass,
+)
 from support.local_commands import run_command
 from support.sweeps import sweep
 from support.waiting import eventually
 
-ADAPTER = Path(restarted_store.__file__)
-WRITES = ["wait up to 30s for an update", "wait 700ms"]
 CLIENT = """
 import json, os, socket, sys
 print(json.dumps({"type": "ready", "operations": ["read", "write"]}), flush=True)
@@ -32,46 +41,6 @@ for request in map(json.loads, sys.stdin):
 """
 
 
-def restart(nodes="all"):
-    return [*WRITES, f"start kill on {nodes}", "stop kill", "wait 1s"]
-
-
-def fail(directory, options, steps=None, system=ADAPTER, extra=()):
-    (directory / "steps.toml").write_text(f"steps = {json.dumps(steps or restart())}")
-    common = "--env local --nodes 1 --scenario steps.toml --time-limit 1 --rate 100 --seed 1 --directory run"
-    done = run_command(directory, "run", "--system", system, *common.split(), *options.split(), *extra)
-    assert done.returncode == 1, done.stdout + done.stderr
-    return done.stdout
-
-
-def export(directory, *options, system=ADAPTER):
-    done = run_command(directory, "export", "run", "--system", system, "--bug-report", "report", "--json", *options)
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
-
-
-def assert_reproduced(directory, *options, system=ADAPTER):
-    summary = export(directory, "--verify", *options, system=system)
-    assert summary["outcome"] == "reproduced", (directory / "report" / "README.md").read_text()
-    assert leads_with_script(directory)
-    return summary["reason"]
-
-
-def leads_with_script(directory):
-    return "```sh" in (directory / "report" / "README.md").read_text().partition("## Steps")[0]
-
-
-def follow(report, **variables):
-    """Run the script as `env -i` would."""
-    return subprocess.run([report / "reproduce.sh"], env=variables, capture_output=True, text=True, timeout=120)
-
-
-def subclass(directory, body):
-    shutil.copy(ADAPTER.with_name("restarted_server.py"), directory)
-    (directory / "own.py").write_text(f"{ADAPTER.read_text()}\nclass Own(RestartedStore):\n    {body}\n")
-    return "own.py:Own"
-
-
 def write_archive(path, files):
     with tarfile.open(path, "w:gz") as archive:
         root = tarfile.TarInfo("data")
@@ -82,10 +51,6 @@ def write_archive(path, files):
             member = tarfile.TarInfo(name)
             member.size = len(text)
             archive.addfile(member, io.BytesIO(text.encode()))
-
-
-def list_processes_in(directory):
-    return [link for link in Path("/proc").glob("[0-9]*/cwd") if os.path.realpath(link).startswith(str(directory))]
 
 
 @pytest.fixture(scope="module")

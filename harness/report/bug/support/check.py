@@ -218,6 +218,9 @@ def _judge_answers(symptom: Symptom, observers: Sequence[Observer]) -> Verdict |
 
 def _judge_silence(symptom: Symptom, errors: Sequence[str]) -> Verdict:
     summary = f"{', '.join(symptom.silent)} did not serve within {symptom.limit_s:g} s"
+    if (STATE / "redirected").exists():
+        doubt = "without a private network, the nodes may not recognize the addresses from which their peers connect"
+        return Verdict(INCONCLUSIVE, f"{summary}: {errors[0]}; but that proves nothing, since {doubt}")
     for error in errors:
         if symptom.error is None or _is_same_error(symptom.error, error):
             return Verdict(REPRODUCED, f"{summary}: {error}")
@@ -354,6 +357,7 @@ def main() -> None:
             _watch(symptom, observers)
 
     verdict = judge(symptom, observers)
+    print(_read_end(STATE / "note"), end="")
     for observer in observers:
         _print_answers(symptom, observer)
         _print_log(symptom, observer, verdict)

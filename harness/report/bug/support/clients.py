@@ -83,8 +83,15 @@ class Client(Protocol):
         """Return the node's answer. Raises `CannotAskError`, or any other exception if the node does not answer."""
 
 
+def is_proxy_variable(name: str) -> bool:
+    return name.lower().endswith("_proxy")
+
+
 def create_clients(settings: Mapping[str, Any], nodes: Sequence[Node]) -> list[Client]:
     """Return a client of each node. Raises `CannotAskError`."""
+    # The script has kept the proxy variables that a node's command refers to. They are not meant for the clients.
+    for name in list(filter(is_proxy_variable, os.environ)):
+        del os.environ[name]
     if settings["kind"] == "command":
         return [_CommandClient(node, nodes) for node in nodes]
     if settings["kind"] == "program":

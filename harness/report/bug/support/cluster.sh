@@ -3,39 +3,56 @@
 
 export PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"
 
+# This is `ip link set lo up`, so that a lone node gets a private network even without iproute2.
+ENABLE_LOOPBACK='import fcntl, socket, struct
+SIOCSIFFLAGS, IFF_UP = 0x8914, 1
+fcntl.ioctl(socket.socket(), SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))'
+
 give_up() {
     echo "Inconclusive: $*"
     exit 2
 }
 
-# enter_copy [isolated|containers]: run the rest of the script in a temporary copy of this directory, called $REPORT.
+# ignore_proxies [NAME...]: unset the reader's proxy variables, except for these, whose values the report asks for.
+ignore_proxies() {
+    for variable in $(env | LC_ALL=C sed -n 's/^\([A-Za-z_][A-Za-z0-9_]*_[Pp][Rr][Oo][Xx][Yy]\)=.*/\1/p'); do
+        case " $* " in
+        *" $variable "*) ;;
+        *) unset "$variable" ;;
+        esac
+    done
+}
+
+# enter_copy [bridged|containers]: run the rest of the script in a temporary copy of this directory, called $REPORT.
 # Afterwards, stop all that it has started, and remove the copy unless $KEEP_COPY is set.
 #
-# The script gets private namespaces if the machine allows that. `isolated` insists on them, and `containers` goes
-# without, since they would not reach the processes of a container.
+# The script gets private namespaces if the machine allows that, and otherwise supervisor.py keeps it on loopback.
+# `bridged` is for a script that calls `connect`. With `containers`, the engine provides the private network.
 enter_copy() {
     if [ "${REPORT:-}" = "$PWD" ] && [ -d .state ]; then
-        [ -z "$REPORT_ISOLATION" ] || ip link set lo up
+        [ -z "$REPORT_ISOLATION" ] || python3 -c "$ENABLE_LOOPBACK"
         return
     fi
     mode=${1:-}
-    for program in python3 tar setsid; do
+    for program in python3 tar setsid flock prlimit; do
         command -v $program >/dev/null || give_up "$program is not installed"
     done
     REPORT_ISOLATION=
     if [ "$mode" = containers ]; then
         prepare_engine
+        protection=
+        echo "Network: private, in Docker"
+    elif REPORT_ISOLATION=$(find_isolation); then
+        protection=$REPORT_ISOLATION
+        echo "Network: private"
     else
-        REPORT_ISOLATION=$(find_isolation)
-    fi
-    if [ "$mode" = isolated ] && [ -z "$REPORT_ISOLATION" ]; then
-        give_up "no private network could be created; install iproute2 and util-linux, and run this as root"
+        protection=--shared-network
     fi
 
     # Unlike /tmp, /var/tmp is usually on a disk, with extended attributes and direct I/O.
     REPORT=$(realpath "$(mktemp -d "${TMPDIR:-/var/tmp}/reproduce.XXXXXX")") || give_up "set TMPDIR to a directory"
     export REPORT REPORT_ISOLATION
-    group=
+    supervisor=
     trap leave_copy EXIT
     # A signal may come just as the trap above begins, and `exit` would not run that again.
     trap 'leave_copy; exit 2' HUP INT QUIT PIPE TERM
@@ -45,27 +62,36 @@ enter_copy() {
     mkdir "$REPORT/.state"
 
     # shellcheck disable=SC2086 # it is a command with options
-    (cd "$REPORT" && exec setsid $REPORT_ISOLATION sh reproduce.sh) &
-    group=$!
-    wait $group || true
+    (cd "$REPORT" && exec setsid python3 -m support.supervisor $protection sh reproduce.sh) &
+    supervisor=$!
+    wait $supervisor || true
+    supervisor=
     # Any failing command can end the script with the status 1, so the verdict comes in a file.
     exit "$(cat "$REPORT/.state/verdict" 2>/dev/null || echo 2)"
 }
 
+# find_isolation: print the command that creates private namespaces in which the nodes' network works, or else fail.
 find_isolation() {
-    for user in '' '--user --map-root-user'; do
-        isolation="unshare $user --net --ipc --pid --kill-child --mount-proc"
-        if $isolation ip link set lo up 2>/dev/null; then
+    # A container may forbid a new /proc.
+    for mounts in --mount-proc --mount; do
+        for user in '' '--user --map-root-user'; do
+            isolation="unshare $user --net --ipc --pid --kill-child $mounts"
+            if [ "$mode" = bridged ]; then
+                $isolation sh -c 'ip link add nodes type bridge && ip link add type veth' 2>/dev/null || continue
+            else
+                $isolation python3 -c "$ENABLE_LOOPBACK" 2>/dev/null || continue
+            fi
             echo "$isolation"
             return
-        fi
+        done
     done
+    return 1
 }
 
 leave_copy() {
     set +e
     trap '' HUP INT QUIT PIPE TERM EXIT
-    [ -z "$group" ] || { kill -s KILL -- "-$group" && wait "$group"; } 2>/dev/null
+    [ -z "$supervisor" ] || { kill -s TERM "$supervisor" && wait "$supervisor"; } 2>/dev/null
     [ "$mode" != containers ] || clean_engine
     if [ -n "${KEEP_COPY:-}" ]; then
         echo "The nodes' data and logs are in $REPORT." >&2
@@ -77,6 +103,7 @@ leave_copy() {
 
 # connect CLIENT_ADDRESS NODE=ADDRESS...: give each node a network namespace with its address, and join them all.
 connect() {
+    [ -n "$REPORT_ISOLATION" ] || return 0 # supervisor.py redirects these addresses instead
     ip link add nodes up type bridge
     ip address add "$1/32" dev nodes
     ip route add default dev nodes
@@ -98,13 +125,6 @@ stand_in_for() {
     [ -d "$1" ] || return 0
     [ -n "$REPORT_ISOLATION" ] || give_up "the nodes might change $1; rename it, or run this as root"
     mount -n --bind "$REPORT" "$1"
-}
-
-# require_free ADDRESS PORT: make sure that the questions will not go to another server on this machine.
-require_free() {
-    if python3 -c 'import socket, sys; socket.create_connection(sys.argv[1:], 1)' "$1" "$2" 2>/dev/null; then
-        give_up "another program listens on $1:$2; stop it"
-    fi
 }
 
 # select_node NAME: make the functions below apply to this node, until the end of the subshell.
@@ -136,7 +156,11 @@ restore() {
 
 # unpack ARCHIVE DIRECTORY: unpack this directory of the saved data, in which no file may be executable.
 unpack() {
-    tar --xattrs --xattrs-include='user.*' --no-same-owner --same-permissions -xzf "$1" "$2"
+    warnings=$(LC_ALL=C tar --xattrs --xattrs-include='user.*' --no-same-owner --same-permissions -xzf "$1" "$2" 2>&1) ||
+        give_up "$warnings"
+    case $warnings in
+    *'extended attribute'*) give_up "the data has extended attributes; set TMPDIR to a file system that keeps them" ;;
+    esac
     find "$2" -type f -perm /111 -exec chmod a-x {} +
 }
 

@@ -15,7 +15,10 @@ load_project() {
     service_limit_s=$2
     compose_program='docker compose'
     finish docker compose version >/dev/null 2>&1 || compose_program=docker-compose
-    command -v "${compose_program% *}" >/dev/null || give_up "Docker Compose is not installed"
+    # shellcheck disable=SC2086 # it may be two words
+    case $(finish $compose_program version --short 2>/dev/null) in
+    '' | 1.*) give_up "Docker Compose 2 or later is not installed" ;;
+    esac
     # The file has all values as the services get them, so Compose must expand only the two marks.
     # shellcheck disable=SC2016
     LC_ALL=C sed -E 's/\$/$$/g; s/@(REPORT|REPORT_PROJECT)@/${\1}/g' "$1" >.state/compose.json

@@ -16,7 +16,6 @@ prepare_engine() {
 }
 
 clean_engine() {
-    flock --wait 300 "$REPORT/.state" true
     remove_labelled 'ps --all' 'rm --force --volumes'
     remove_labelled 'volume ls' 'volume rm'
     remove_labelled 'network ls' 'network rm'
@@ -40,6 +39,12 @@ require_image() {
 
 pull_image() {
     has_image "$1" || timeout --foreground 1800 docker pull "$1" >&2 || require_image "$1"
+}
+
+# ignore_engine_proxies: from now on, do without the proxies and logins in the reader's settings of Docker.
+ignore_engine_proxies() {
+    python3 support/engine_settings.py .state/docker
+    export DOCKER_CONFIG="$REPORT/.state/docker"
 }
 
 # create_network SUBNET: create the nodes' network, which has no route to the outside.

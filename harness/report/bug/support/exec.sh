@@ -8,7 +8,10 @@ if [ "$1" = --or-here ]; then
     status=$?
     shift
     case "$status $*" in
-    12[67]' '*"$SPLITBRAIN_ADDRESS"* | 12[67]' '*SPLITBRAIN_ADDRESS*) exec "$@" ;;
+    12[67]' '*"$SPLITBRAIN_ADDRESS"* | 12[67]' '*SPLITBRAIN_ADDRESS*)
+        echo "The image has no $1, so the program of this machine asks the nodes." >"$REPORT/.state/note"
+        exec "$@"
+        ;;
     12[67]' '*) printf '%s\n' "$output" >&2 ;;
     esac
     printf '%s\n' "$output"

@@ -6,6 +6,8 @@ state=$REPORT/.state/$1
 cd "$REPORT/$1"
 shift
 
+# The mark tells supervisor.py to which node a process belongs.
+[ ! -e "$state.mark" ] || exec prlimit --locks="$(cat "$state.mark"):" -- "$@"
 [ -n "$REPORT_ISOLATION" ] || exec "$@"
 [ ! -e "$state.network" ] || set -- nsenter --net="$state.network" "$@"
 
