@@ -278,6 +278,16 @@ def test_the_reader_s_proxies_reach_no_container(team, tmp_path):
     finish(start(report, DOCKER_CONFIG=str(tmp_path), https_proxy=proxy, **SECRETS), 1)
 
 
+@pytest.mark.rotated
+def test_compose_1_is_refused(team, tmp_path):
+    docker_without_compose = f'[ "$1" != compose ] && exec {shutil.which("docker")} "$@"'
+    for name, command in (("docker", docker_without_compose), ("docker-compose", "echo 1.29.2")):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{command}\n")
+        (tmp_path / name).chmod(0o755)
+    script = start(export_with_key(team, "old"), PATH=f"{tmp_path}:{os.environ['PATH']}", **SECRETS)
+    assert "Compose 2" in finish(script, 2)
+
+
 def test_secrets_and_keys_stay_out_and_are_asked_for(team):
     report = export(team, COMPOSE)
     text = "".join(path.read_text(errors="replace") for path in report.rglob("*") if path.is_file())
