@@ -257,8 +257,9 @@ class Symptoms:
             must_agree = have_diverged and may_be_saved and restart.is_simultaneous and question.call.form == "value"
             symptom = symptom._replace(settle_s=self._system.convergence_s, must_agree=must_agree)
 
-        # The run's own reads may also reflect the updates since the crash.
-        in_run = choose_question(self._workload, history._replace(latest_ns=math.inf)) or question
+        # The run's own reads may also reflect the updates since the crash, but none that began after those reads.
+        read_ns = max([history.latest_ns, *(op.return_time or 0 for op in later)])
+        in_run = choose_question(self._workload, history._replace(latest_ns=read_ns)) or question
         problems = sorted({problem for answer in answers for problem in in_run.expectation.find_problems(answer)})
         # The counterexample of a queue, for example, is about one key but has no read of all of it.
         has_no_reads = bool(later and self._violation.window) and not answers and not self._workload.has_transactions

@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 import tarfile
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -288,3 +289,18 @@ def test_each_failure_of_a_run_can_be_reported_without_a_password_that_was_drawn
         assert wanted in assert_reproduced(tmp_path, "--signature", signature, system=system)
         assert "with drawn" not in (tmp_path / "report/timeline.txt").read_text()
         shutil.rmtree(tmp_path / "report")
+
+
+@pytest.mark.slow
+def test_an_erase_after_the_counterexample_does_not_excuse_its_lost_write(tmp_path):
+    command = "['sh', '-c', 'rm -f data/log; exec \"$@\"', 'sh', *super().command(node, nodes)]"
+    system = subclass(tmp_path, f"def command(self, node, nodes): return {command}")
+    fail(tmp_path, "--workload register", system=system)
+    history = tmp_path / "run" / "history.jsonl"
+    events = list(map(json.loads, history.read_text().splitlines()))
+    keys = {event["key"] for event in events if event["f"] == "write"}
+    with history.open("a") as file:
+        for number, (key, kind) in enumerate(product(keys, ("invoke", "ok")), 1):
+            position = {"index": events[-1]["index"] + number, "time": events[-1]["time"] + number}
+            print(json.dumps({**position, "type": kind, "process": 999, "f": "erase", "key": key}), file=file)
+    assert "null" in assert_reproduced(tmp_path, "--signature", "lost write", system=system)
