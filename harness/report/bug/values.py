@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.report.bug.leaks import LeakSearch
 from splitbrain.harness.report.bug.shell_words import SUPPORT, ShellWords
+from splitbrain.harness.report.bug.support.clients import is_proxy_variable
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.hiding import Secrets, replace_secrets
 from splitbrain.harness.safety.matching import Matcher
@@ -132,7 +133,7 @@ class Values:
             names -= self._node_variables
         for name in sorted(names):
             value = os.environ[name]
-            if is_incidental(name) and not is_secret(name, value):
+            if is_proxy_variable(name) or (is_incidental(name) and not is_secret(name, value)):
                 continue
             if is_secret(name, value) or self._in_commands.find(value):
                 self.needed[name] = value

@@ -280,8 +280,9 @@ def test_a_path_of_the_run_in_the_data_leads_to_the_copy(copy):
 def test_each_failure_of_a_run_can_be_reported_without_a_password_that_was_drawn(tmp_path):
     methods = [
         "def variables(self, node, nodes): return {'DB_PASSWORD': 'drawn' + __import__('os').urandom(8).hex()}",
-        "def setup_commands(self, node, nodes):",
-        "    return [*super().setup_commands(node, nodes), 'echo FATAL no login with $DB_PASSWORD']",
+        "def command(self, node, nodes):",
+        "    complaint = '[ ! -s data/log ] || echo FATAL no login with $DB_PASSWORD; exec \"$@\"'",
+        "    return ['sh', '-c', complaint, 'sh', *super().command(node, nodes)]",
     ]
     system = subclass(tmp_path, "\n    ".join(methods))
     fail(tmp_path, "--tuning bug=exit --recovery-timeout 5", system=system)

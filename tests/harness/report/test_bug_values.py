@@ -210,12 +210,13 @@ def test_each_node_gets_its_own_value_and_a_missing_one_stops_the_script(tmp_pat
 
 def test_copied_code_gets_the_variables_that_it_reads(tmp_path):
     code = "connect(os.environ['PW'], os.getenv('MODE'), os.environ['HOME'], token='Made-up-too-1')"
-    with mock.patch.dict(os.environ, PW=MADE_UP, MODE="a b", HOME="/home/somebody"):
+    code += "\nos.getenv('http_proxy')"
+    with mock.patch.dict(os.environ, PW=MADE_UP, MODE="a b", HOME="/home/somebody", http_proxy="http://proxy:3128"):
         values = create(tmp_path)
         commands = values.write_file(tmp_path / "kv.py", code, is_source=True)
     assert values.needed == {"PW": MADE_UP, "TOKEN": "Made-up-too-1"}
     assert values.search() == ({}, [], ["PW", "TOKEN"], ["templates/kv.py.sh"])
-    assert execute(values, tmp_path, [*commands, "printenv MODE"], values.needed).stdout == b"a b\n"
+    assert execute(values, tmp_path, [*commands, "printenv MODE http_proxy"], values.needed).stdout == b"a b\n"
     assert (tmp_path / "kv.py").read_text() == code
 
 
