@@ -69,7 +69,7 @@ class Tarball:
             target = os.readlink(path) if stat.S_ISLNK(status.st_mode) else ""
         member = tarfile.TarInfo(name)
         member.mtime = int(status.st_mtime)
-        # Whoever unpacks the archive must be able to read and delete all of it.
+        # The user who unpacks the archive must be able to read and delete all of it.
         member.mode = status.st_mode & 0o755 | (0o700 if stat.S_ISDIR(status.st_mode) else 0o600)
 
         if stat.S_ISREG(status.st_mode):

@@ -144,7 +144,8 @@ def differs_in_secrets(failure: Signature, recorded: Signature) -> bool:
     """
     if "$" not in failure.rule + failure.shape or failure.checker != recorded.checker or failure == recorded:
         return False
-    words, recorded_words = failure.rule.split(), recorded.rule.split()
+    words = failure.rule.split()
+    recorded_words = recorded.rule.split()
     has_same_rule = len(words) == len(recorded_words) and all(map(could_stand_for, words, recorded_words))
     return has_same_rule and could_stand_for(failure.shape, recorded.shape)
 

@@ -1,6 +1,6 @@
 """Hide secrets where the logs and errors of a run leave it: in its results, its notices and its exceptions.
 
-Rows, signatures and the reports of campaigns are all made from the results, so they need no care of their own. The raw
+Rows, signatures and the reports of campaigns are all made from the results, so they have no secrets either. The raw
 files of the run stay as they are. The run notes where they have secrets, so that `stored_runs.secrets` can hide these
 from whatever quotes the files later.
 """
@@ -56,7 +56,7 @@ class RunSecrets:
         for text in texts:
             inventory.add_output(text)
         secrets = select_secrets(inventory.values, [*self._public_texts, *list_versions(results)])
-        quoted = dict.fromkeys(found.value for text in texts for found in secrets.find(text))
+        quoted = dict.fromkeys(each.value for text in texts for each in secrets.find(text))
         hidden = Secrets([*secrets.values, *_list_remains_in_signatures(quoted)]).hide_in(results)
 
         # A bug report also leaves out what is merely private.

@@ -15,8 +15,8 @@ import msgspec
 
 from splitbrain.harness.safety.inventory import Inventory, find_printed_credentials
 from splitbrain.harness.safety.matching import Match, Matcher, Value
-from splitbrain.harness.safety.placeholders import FREE_TEXT_OPTIONS
-from splitbrain.harness.safety.portable.credentials import find_credentials
+from splitbrain.harness.safety.placeholders import FREE_TEXT_OPTIONS, PLACEHOLDER
+from splitbrain.harness.safety.portable.credentials import Credential, find_credentials
 from splitbrain.harness.safety.secrecy import Secrecy, looks_random
 
 T = TypeVar("T")
@@ -48,25 +48,23 @@ class Secrets:
 
     def find(self, text: str) -> list[Replacement]:
         """Return the stretches to replace, from left to right. They may overlap."""
-        found = [
+        known = [
             Replacement(match.start, match.end, match.value)
             for match in self._matcher.find_all(text)
             if match.value.secrecy is not Secrecy.WORD or _is_credential(text, match)
         ]
-        if credentials := find_printed_credentials(text):
-            # A known value has the better name, and its end is certain.
-            starts = {replacement.start for replacement in found}
-            found += [
-                Replacement(
-                    each.start, each.end, Value(re.sub(r"\W", "_", each.key.upper()), each.text, Secrecy.CERTAIN)
-                )
-                for each in credentials
-                if each.start not in starts
-            ]
-        return sorted(found, key=lambda replacement: (replacement.start, -replacement.end))
+        # A known value has the better name, and its end is certain.
+        starts = {replacement.start for replacement in known}
+        others = [_replace_credential(each) for each in find_printed_credentials(text) if each.start not in starts]
+        return sorted([*known, *others], key=lambda replacement: (replacement.start, -replacement.end))
 
     def hide(self, text: str) -> str:
         return replace_secrets(text, self.find(text))
+
+    def restore(self, text: str) -> str:
+        """Return a hidden text with the values that are known here. It must not be shown."""
+        texts = {f"${value.name}": value.text for value in reversed(self.values)}
+        return re.sub(PLACEHOLDER, lambda placeholder: texts.get(placeholder[0], placeholder[0]), text)
 
     def hide_command(self, command: str) -> str:
         """Return a command line that is still quoted as by `shlex.join`."""
@@ -93,8 +91,8 @@ class Secrets:
 
     def _hide_in(self, item: Any, *, is_vocabulary: bool) -> Any:  # noqa: ANN401 - any part of a record
         if isinstance(item, str) and not isinstance(item, Enum):
-            found = [each for each in self.find(item) if not is_vocabulary or looks_random(each.value.text)]
-            return replace_secrets(item, found) if found else item
+            replacements = [each for each in self.find(item) if not is_vocabulary or looks_random(each.value.text)]
+            return replace_secrets(item, replacements) if replacements else item
         if isinstance(item, msgspec.Struct):
             fields = msgspec.structs.asdict(item)
             hidden = list(map(self._hide_field, fields, fields.values()))
@@ -121,6 +119,11 @@ class Secrets:
         if name in _SIGNATURE_FIELDS and isinstance(item, str):
             return replace_secrets(item, _split_into_words(item, self.find(item)))
         return self._hide_in(item, is_vocabulary=name in _VOCABULARY_FIELDS)
+
+
+def _replace_credential(credential: Credential) -> Replacement:
+    name = re.sub(r"\W", "_", credential.key.upper())
+    return Replacement(credential.start, credential.end, Value(name, credential.text, Secrecy.CERTAIN))
 
 
 def _are_same(new: Iterable[object], old: Iterable[object]) -> bool:
@@ -193,8 +196,9 @@ def hide_options_in_json(document: bytes) -> bytes:
     """Return JSON without the secrets in the options of tests, wherever it has these."""
 
     def hide(field: re.Match[bytes]) -> bytes:
-        name, text = field["name"].decode(), msgspec.json.decode(field["text"], type=str)
-        return b'"%s":%s' % (field["name"], msgspec.json.encode(find_given_secrets(**{name: text}).hide(text)))
+        text = msgspec.json.decode(field["text"], type=str)
+        secrets = find_given_secrets(**{field["name"].decode(): text})
+        return b'"%s":%s' % (field["name"], msgspec.json.encode(secrets.hide(text)))
 
     names = "|".join(FREE_TEXT_OPTIONS).encode()
     return re.sub(rb'(?<=[{,])"(?P<name>%s)":(?P<text>"(?:\\.|[^"\\])*")' % names, hide, document)

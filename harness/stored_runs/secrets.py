@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import lru_cache
 from pathlib import Path
 
@@ -23,14 +24,21 @@ def read_secrets(run: Path) -> Secrets:
             status = record.stat()
         except OSError:
             continue
-        return _add_noted_secrets(given, run, (status.st_ino, status.st_mtime_ns, status.st_size))
+        return _read_noted_secrets(given, run, (status.st_ino, status.st_mtime_ns, status.st_size))
     return given
 
 
 @lru_cache(maxsize=16)  # one page reads the logs several times
-def _add_noted_secrets(given: Secrets, run: Path, _version: tuple[int, ...]) -> Secrets:
+def _read_noted_secrets(given: Secrets, run: Path, _version: tuple[int, ...]) -> Secrets:
     results = read_results(run)
     occurrences = results.variables if results else read_json(run / SECRET_PLACES, list[Occurrence])
+    return add_noted_secrets(given, run, occurrences or (), results)
+
+
+def add_noted_secrets(
+    given: Secrets, run: Path, occurrences: Sequence[Occurrence], results: Results | SavedResults | None
+) -> Secrets:
+    """Return the given secrets together with the secrets at these places in the run's files."""
     if not occurrences:
         return given
     noted = read_occurrences(run, occurrences, Inventory())

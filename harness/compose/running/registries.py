@@ -54,7 +54,7 @@ def prepare_variables(pulled: Sequence[str] | None) -> Iterator[dict[str, str]]:
 
 
 async def find_failed_login(pulled: Sequence[str]) -> str | None:
-    """Return which login for these images fails, if any does. Compose may go on without it, and not say so."""
+    """Return which login for these images fails, if any does. Compose may continue without it, and not say so."""
     try:
         for image in pulled:
             await asyncio.to_thread(find_login, image)

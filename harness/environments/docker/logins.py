@@ -121,7 +121,7 @@ def restrict_config(images: Collection[str], has_proxies: bool) -> Iterator[Path
 
 
 def _read_config(file: Path) -> dict[str, Any]:
-    """Return the settings in the file. Like the docker command, go on without them if it cannot be read."""
+    """Return the settings in the file. Like the docker command, ignore a file that cannot be read."""
     try:
         return msgspec.json.decode(file.read_bytes(), type=dict[str, Any])
     except (OSError, msgspec.DecodeError):

@@ -286,7 +286,7 @@ def test_each_failure_of_a_run_can_be_reported_without_a_password_that_was_drawn
     ]
     system = subclass(tmp_path, "\n    ".join(methods))
     fail(tmp_path, "--tuning bug=exit --recovery-timeout 5", system=system)
-    for signature, wanted in (("recovery", "stale lock"), ("FATAL", "no login")):
+    for signature, wanted in (("recovery", "exited with status 1"), ("FATAL", "no login")):
         assert wanted in assert_reproduced(tmp_path, "--signature", signature, system=system)
         assert "with drawn" not in (tmp_path / "report/timeline.txt").read_text()
         shutil.rmtree(tmp_path / "report")

@@ -65,3 +65,15 @@ def test_a_missing_file_may_explain_a_failed_recovery_but_not_a_lost_write(tmp_p
     assert results.failed_checks == {"linearizable": in_guest.checks["linearizable"]}
     assert [doubt.used_by for doubt in results.excuses] == [("recovery",)]
     assert __file__ in results.warnings["missing files"]
+
+
+def test_a_missing_file_is_recognized_though_its_path_has_a_hidden_secret(tmp_path, monkeypatch):
+    monkeypatch.setenv("DB_PASSWORD", "Made-up-7391")
+    (tmp_path / "Made-up-7391").touch()
+    reason = f"n1 logged: cannot open {tmp_path}/$DB_PASSWORD"
+    results = Results(
+        verdict=Verdict.INVALID, reason=reason, checks={"log-patterns": Check(Verdict.INVALID, reason)}, began_ns=1,
+        operations={}, faults=[], skipped={}, leader_changes=None, seed=1, version="", command="",
+    )  # fmt: skip
+    results = account_for_guest(TEST, results, [], tmp_path, NOTHING)
+    assert (results.verdict, "7391" in repr(results)) == (Verdict.UNKNOWN, False)

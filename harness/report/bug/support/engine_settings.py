@@ -25,7 +25,7 @@ def main(directory: Path) -> None:
             (directory / path.name).symlink_to(path)
     try:
         settings = json.loads((original / _FILE).read_bytes())
-    except (OSError, ValueError):  # Docker does without such a file too
+    except (OSError, ValueError):  # Docker ignores such a file too
         return
     kept = {key: settings[key] for key in _KEPT_KEYS if key in settings}
     (directory / _FILE).write_text(json.dumps(kept), encoding="utf-8")

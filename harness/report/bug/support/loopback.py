@@ -1,7 +1,7 @@
 """Decide which loopback address stands in for each address that the nodes and their clients use.
 
 The nodes keep the commands, files and data of the test. A server that binds `0.0.0.0`, or its old address `10.0.0.2`,
-gets an address such as `127.84.12.1` instead, and whoever connects to `10.0.0.2` is led there. Each node also has its
+gets an address such as `127.84.12.1` instead, and a connection to `10.0.0.2` is led there. Each node also has its
 own `localhost`, so that a server of the reader's at `127.0.0.1` is out of reach.
 """
 

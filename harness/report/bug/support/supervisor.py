@@ -33,7 +33,7 @@ _STOP_TIMEOUT_S = 300
 
 
 class RefusalError(Exception):
-    """An error for a script that must not go on. The message says why, and what the reader can do."""
+    """An error for a script that must not continue. The message says why, and what the reader can do."""
 
 
 class Network:
@@ -48,7 +48,7 @@ class Network:
 
 
 class LoopbackNetwork(Network):
-    """The reader's network, in which the nodes get only loopback addresses. `advice` says how to do without this."""
+    """The reader's network, in which the nodes get only loopback addresses. `advice` says how to avoid it."""
 
     def __init__(self, nodes: Sequence[Mapping[str, Any]], advice: str, may_expose: bool) -> None:
         self._advice = advice
