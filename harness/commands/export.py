@@ -199,7 +199,7 @@ def _write_bug_report(
     signature = None if text is None else read_failure(run, text=text).target.signature
     if signature is None and len(failures) > 1:
         choices = "; ".join(short(str(failure)) for failure in failures)
-        terminal.say(f"the run has several failures, of which --signature chooses one: {choices}")
+        terminal.say(f"the report is on the failure that decided the verdict; --signature chooses among: {choices}")
     try:
         directory.parent.mkdir(parents=True, exist_ok=True)
         if os.path.lexists(directory) and any(directory.iterdir()):

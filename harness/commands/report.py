@@ -155,6 +155,7 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
     """
     from splitbrain.harness.report.page.content import build_file_report
     from splitbrain.harness.report.page.recheck import CHECK_LIMIT_S, build_refused_outcome
+    from splitbrain.harness.stored_runs.secrets import read_secrets
 
     meter = Meter(Budget(seconds=options.budget.seconds or CHECK_LIMIT_S, bytes=options.budget.bytes))
     try:
@@ -179,7 +180,7 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
         *content.notes,
         *(f"{topic.title()}: {note}" for topic, note in described.notes.items() if topic != "times"),
     ]
-    tables = _build_tables(described, outcome.result, flags.all_keys)
+    tables = read_secrets(path.parent).hide_in(_build_tables(described, outcome.result, flags.all_keys))
     return report._replace(content=content._replace(notes=notes, tables=tables)), described.to_json()
 
 

@@ -122,7 +122,7 @@ class Secrets:
 
 
 def _replace_credential(credential: Credential) -> Replacement:
-    name = re.sub(r"\W", "_", credential.key.upper())
+    name = re.sub(r"\W", "_", f"LOGGED_{credential.key.upper()}")  # `$PASSWORD` may stand for a known value
     return Replacement(credential.start, credential.end, Value(name, credential.text, Secrecy.CERTAIN))
 
 

@@ -37,7 +37,8 @@ _MIN_KEY_LENGTH = 16
 _MAX_LINE_LENGTH = 2000
 _PRINTED_HINT = r"pass|pw|secret|token|cookie|cred|auth|encrypt|\wkey|[-_.]key|bearer|basic|identified|:\S+@| -[upa]"
 _PLACEHOLDER = (
-    r"\$[A-Z_\d]+|\$[a-z_]+|\$[({]\w.*|\{[\w.\[\]'\"()!]*(?:\}.*)?|\{\{.*\}\}|%(?:\(\w+\))?s|<\w+>|\*+|VALUE|PASSWORD"
+    r"\$[A-Z_\d]+|\$[a-z_]+|\$[({]\w.*|\{[\w.\[\]'\"()!]*(?:\}.*)?|\{\{.*\}\}"
+    r"|%(?:\(\w+\))?\d*[sdrvqx]|<\w+>|\*+|VALUE|PASSWORD"
 )
 """What stands for a credential in a script or a template, such as `$PASSWORD`, `{self.password}` or `%s`."""
 
@@ -142,7 +143,7 @@ class Inventory:
         """Add the credentials in a configuration file or a program, or all of a file that holds only a secret."""
         base_name = os.path.basename(name)
         if name.endswith(_CODE_SUFFIXES):
-            self._add_credentials(text, [each for each in find_credentials(text) if _is_literal(each, text)])
+            self._add_credentials(text, list(_find_in_code(text)))
             return
         self.add_text(text)
         is_single_secret = len(text.split()) == 1 and is_secret(base_name.removesuffix("file"), text)
@@ -224,7 +225,8 @@ def _is_printed_secret(credential: Credential, text: str) -> bool:
     key = credential.key.lower()
     if key in _KEYS_OF_DATA or len(credential.text) < MIN_SECRET_LENGTH:
         return False
-    if re.match(r"\$[A-Z_]{2}", credential.text) or f"${credential.name.upper()}" in text:  # hidden already
+    line = text[max(0, credential.start - _MAX_LINE_LENGTH) : credential.start]
+    if re.match(r"\$[A-Z_]{2}", credential.text) or f"${credential.name.upper()}" in line:  # hidden already
         return False
     if key in ("token", "cookie", "pass") and not _looks_generated(credential.text):
         return False
@@ -278,16 +280,24 @@ def _looks_generated(text: str) -> bool:
     return looks_random(text) and re.search(r"\d|=$", text) is not None and not re.search(r"\{.*\}|\s", text)
 
 
-def _is_literal(credential: Credential, code: str) -> bool:
-    """Return whether a credential in a program is text, unlike that in `token = self.next_token`."""
-    if credential.key.lower() in _KEYS_OF_DATA and len(credential.text) < _MIN_KEY_LENGTH:
-        return False
-    before = code[max(0, credential.start - _MAX_LINE_LENGTH) : credential.start].rpartition("\n")[2]
-    is_in_string = any(before.count(quote) % 2 == 1 for quote in "\"'`")
-    if is_in_string:
-        return credential.text == credential.text.strip()
-    # It may be in a comment, or in a string of several lines.
-    return _looks_generated(credential.text) and not re.search(r"[.(\[]|^[a-z\d]+_", credential.text)
+def _find_in_code(code: str) -> Iterator[Credential]:
+    """Yield the credentials in a program that are text, unlike that in `token = self.next_token`."""
+    for credential in find_credentials(code):
+        if credential.key.lower() in _KEYS_OF_DATA and len(credential.text) < _MIN_KEY_LENGTH:
+            continue
+        before = code[max(0, credential.start - _MAX_LINE_LENGTH) : credential.start].rpartition("\n")[2]
+        quotes = [quote for quote in "\"'`" if before.count(quote) % 2 == 1]
+        if not quotes:  # it may be in a comment, or in a string of several lines
+            if _looks_generated(credential.text) and not re.search(r"[.(\[]|^[a-z\d]+_", credential.text):
+                yield credential
+        elif before.endswith(tuple(quotes)):
+            if credential.text == credential.text.strip():
+                yield credential
+        else:
+            # The string has the key too, so it may be a message. It ends where the program's code continues.
+            within = credential._replace(text=re.split(rf"(?<!\\)[{''.join(quotes)}]", credential.text)[0])
+            if _is_printed_secret(within, code):
+                yield within
 
 
 def _is_filler(masked: str) -> bool:

@@ -29,6 +29,8 @@ _INCIDENTAL_NAME = (
     r"|\w*PATH|(?:LC|XDG|VIRTUAL|CONDA|PYENV|PYTEST|GITHUB|RUNNER|CI|SPLITBRAIN)_\w+"
 )
 """Variables that describe the machine or the session, such as `HOME` and `VIRTUAL_ENV`."""
+_VERSION_NAME = r"(?:^|_)(?:SHA|COMMIT|REVISION|VERSION|DIGEST)$"
+"""Variables such as `GIT_SHA`, whose values look random, but say what was tested."""
 _SWITCH = r"(?i)true|false|none|null|(?:en|dis)abled?|required?|optional|trust|simple|plain|scram-sha-\d+"
 
 COMMON_WORDS = frozenset(
@@ -84,7 +86,7 @@ def judge_variable(name: str, value: str) -> Secrecy | None:
     if is_secret(name, value):
         return Secrecy.CERTAIN
     is_word = re.fullmatch("[a-z]+", value) and len(value) < _MIN_WORD_LENGTH
-    if len(value) < MIN_LENGTH or is_word:
+    if len(value) < MIN_LENGTH or is_word or re.search(_VERSION_NAME, name):
         return None
 
     is_phrase = re.fullmatch(r"[A-Za-z][a-z_. -]+", value) and len(value) < _MIN_PHRASE_LENGTH

@@ -21,6 +21,7 @@ from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions
 from splitbrain.harness.commands.check.result import FileResult, LinearizedOperation, ListedFailure, UnfinishedOperation
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import shell, short
+from splitbrain.harness.store import DEFINITION
 
 if TYPE_CHECKING:
     from splitbrain.harness.workloads.base import Workload
@@ -46,28 +47,7 @@ def check_path(path: Path, options: CheckOptions) -> FileResult:
         saved = read_results(path)
         if saved is not None and (problem := saved.find_truncated_file(path)) is not None:
             return build_unchecked_result(path, options, Verdict.UNKNOWN, problem, start)
-    result = describe_outcome(path, loaded, outcome, options, meter)
-    return _hide_secrets(result, outcome.result) if path.is_dir() else result
-
-
-def _hide_secrets(described: FileResult, result: Result) -> FileResult:
-    """Return the result of a run without the run's secrets. A drawing breaks its texts into lines, so it is redone."""
-    from splitbrain.harness.stored_runs.secrets import read_secrets
-
-    secrets = read_secrets(described.path)
-    hidden = secrets.hide_in(replace(described, picture=None))
-    if described.picture is None or hidden.text == described.text:
-        return replace(hidden, picture=described.picture)
-
-    from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
-    from splitbrain.checkers.svg.image import render_counterexample_svg, render_svg
-
-    if result.violation is not None:
-        return replace(
-            hidden, picture=render_counterexample_svg(secrets.hide_in(serialize_violation(result.violation)))
-        )
-    assert result.anomaly is not None
-    return replace(hidden, picture=render_svg(secrets.hide_in(result.anomaly)))
+    return describe_outcome(path, loaded, outcome, options, meter)
 
 
 def choose_conventions(path: Path, options: CheckOptions) -> formats.Conventions:
@@ -75,8 +55,6 @@ def choose_conventions(path: Path, options: CheckOptions) -> formats.Conventions
     conventions = options.conventions
     if options.workload is None:
         return conventions
-    from splitbrain.harness.store import DEFINITION
-
     if not (path / DEFINITION).exists():
         return replace(conventions, strict=True)
     return replace(conventions, keyed="no") if conventions.keyed == AUTO else conventions  # as the run's check saw it
@@ -198,7 +176,29 @@ def describe_outcome(
         described = replace(described, failures=tuple(listed))
     if result.failures:
         described = _add_failures(described, result)
-    return replace(described, text="\n".join(_list_lines(described, result, flags.all_keys)))
+    described = replace(described, text="\n".join(_list_lines(described, result, flags.all_keys)))
+    run = path if path.is_dir() else path.parent
+    return _hide_secrets(described, result, run) if (run / DEFINITION).exists() else described
+
+
+def _hide_secrets(described: FileResult, result: Result, run: Path) -> FileResult:
+    """Return the result without the secrets of the run. A drawing breaks its texts into lines, so it is redone."""
+    from splitbrain.harness.stored_runs.secrets import read_secrets
+
+    secrets = read_secrets(run)
+    hidden = secrets.hide_in(replace(described, picture=None))
+    if described.picture is None or hidden.text == described.text:
+        return replace(hidden, picture=described.picture)
+
+    from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
+    from splitbrain.checkers.svg.image import render_counterexample_svg, render_svg
+
+    if result.violation is not None:
+        return replace(
+            hidden, picture=render_counterexample_svg(secrets.hide_in(serialize_violation(result.violation)))
+        )
+    assert result.anomaly is not None
+    return replace(hidden, picture=render_svg(secrets.hide_in(result.anomaly)))
 
 
 def _add_failures(described: FileResult, result: Result) -> FileResult:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Iterator, Sequence
+from importlib.util import find_spec
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import short
@@ -38,6 +39,8 @@ def build_inner_command(words: Sequence[str], commands: Collection[str]) -> list
         raise UsageError(f"no command given to run in the container, as in `{EXAMPLE}`")
     name, *arguments = words
     if name == PYTEST:
+        if find_spec(PYTEST) is None:  # the image has only the libraries that are installed here
+            raise UsageError("container pytest: pytest is not installed beside splitbrain; run `pip install pytest`")
         return [PYTEST, *arguments]
     if name not in commands:
         raise UsageError(f"container {short(name)}: no such command; `splitbrain --help` lists them")

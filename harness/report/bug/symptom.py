@@ -264,8 +264,18 @@ class Symptoms:
         # The counterexample of a queue, for example, is about one key but has no read of all of it.
         has_no_reads = bool(later and self._violation.window) and not answers and not self._workload.has_transactions
         if problems or has_no_reads or symptom.must_agree:
-            return symptom._replace(problems=problems)
+            return symptom._replace(
+                problems=problems, may_be_overwritten=self._may_be_overwritten(question, history, later)
+            )
         return symptom._replace(doubt="the failure in the test was not about data from before this crash")
+
+    def _may_be_overwritten(self, question: Question, history: KeyHistory, evidence: Sequence[Operation]) -> bool:
+        """Return whether the saved data may have an update that followed the evidence, as data from a run's end may."""
+        if question.call.form != "value" or not evidence:
+            return False
+        seen_ns = max(op.call_time or 0 for op in evidence)
+        names = {op.f for op in history.operations} - set(self._workload.reads)
+        return any((op.call_time or 0) > seen_ns for op in history.list_possible(*names))
 
     def _repeat_last(self, history: KeyHistory, later: Sequence[Operation]) -> Question | None:
         """For a workload without a rule, find an operation whose result would be wrong right after the restart."""

@@ -165,8 +165,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     origin = results.origin if results else None
     samples = _read_samples_by_node(directory)
     nodes = _read_node_timelines(directory, origin, samples, faults)
-    data = _build_page_data(history, spans, scale, faults, example, test, nodes)
-    data.operations.texts[:] = secrets.hide_in(data.operations.texts)
+    data = _build_page_data(history, spans, scale, faults, example, test, nodes, secrets)
     fatal_line = find_cited_line(directory, results) if results else None
     violation = _find_violation_period(directory, results, data.window)
     logs = read_log_ends(directory)
@@ -236,13 +235,14 @@ def build_file_report(path: Path, history: History, outcome: ModelResult, argume
         history = normalize_history(history, result.violation.judge)
     level = result.isolation.level if result.isolation and "--isolation" in arguments else None
     scale = TimeScale.from_history(history)
-    example = extract_counterexample(result)
-    data = _build_page_data(history, Spans(history, scale), scale, [], example, None, [])
+    secrets = read_secrets(path if path.is_dir() else path.parent)  # the file may be the history of a run
+    example = secrets.hide_in(extract_counterexample(result))
+    data = _build_page_data(history, Spans(history, scale), scale, [], example, None, [], secrets)
     content = PageText(
         title=f"{path.name}: {result.verdict}",
         verdict=result.verdict,
         heading=meaning(result.verdict, (), level, claims_linearizability(outcome.name, outcome.consistency)),
-        sentence=result.reason,
+        sentence=secrets.hide(result.reason),
         notes=_collect_notes(history, data),
         commands=[("check again", " ".join(["splitbrain check", *map(shell, [str(path), *arguments])]))],
         evidence=render_counterexample(example, []) if example else "",
@@ -260,6 +260,7 @@ def _build_page_data(
     example: Example | None,
     test: SavedTest | None,
     nodes: Sequence[NodeTimeline],
+    secrets: Secrets,
 ) -> PageData:
     """Return the data of the charts. A long history is sampled, but rates and quantiles cover all of it."""
     example_indexes = _find_indexes(history, [op.call_rank for op in example.window]) if example else []
@@ -277,7 +278,7 @@ def _build_page_data(
         end_ms=end_ms,
         unit="ms" if scale.is_timed else "events",
         workers=test.concurrency if test else None,
-        operations=encode_columns(list(history.at(shown)), scale),
+        operations=secrets.hide_in(encode_columns(list(history.at(shown)), scale)),
         quantiles=quantiles,
         rates=rates,
         faults=faults,

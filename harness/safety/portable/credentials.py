@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 CREDENTIAL_KEY = (
-    r"(?P<key>pass(?:word|wd|phrase|code)|requirepass|masterauth|secret|credential|cookie"
+    r"(?P<key>pass(?:word|wd|phrase|code)|requirepass|masterauth|secret|credential|cookie|r[ow]community"
     r"|(?<!by)(?<!com)(?<!proxy_)(?<!cgi_)(?<!grpc_)pass|pwd|(?:(?<![a-z])|root|bind|admin)pw|(?<![a-z])psk"
     r"|(?<!cluster[-_])token"
     r"|(?:api|access|account|secret|private|master|encryption|shared|signing|auth|licen[cs]e)[-_.]?key)"
@@ -101,13 +101,22 @@ _WITHOUT_KEY = (
     r"\b(?:set)?user \S+ (?:on|off|reset) (?:\S+ ){0,8}?>(?P<value>[^\s\"'>/&][^\s\"']*)",  # user app on >VALUE
     r"""\bauth-pass[ \t]+\S+[ \t]+["']?(?P<value>[^\s"'\\]+)""",  # sentinel auth-pass NAME VALUE
     rf"(?:auth|login|credentials)\w{{0,20}} ?=? ?\([^,()\n]{{1,80}}, *{_QUOTED}\)",  # auth=("app", "VALUE")
-    rf"^[ \t]*user_(?!name\b)\w+={_QUOTED};?[ \t\r]*$",  # user_app="VALUE", in JAAS
+    rf"(?<!\S)user_(?!(?:name|id|agent|role|group|dir)\b)\w+={_QUOTED}(?![^\s;])",  # user_app="VALUE", in JAAS
+    rf"\bset password for \S+ ?= ?(?:password\()?{_QUOTED}",  # SET PASSWORD FOR app = 'VALUE'
+    rf"getConnection\([^,()\n]{{1,200}},[^,()\n]{{1,80}}, *{_QUOTED}\)",  # getConnection(url, "app", "VALUE")
+    r"""\b(?:user add ['"]?[\w.-]+:|(?:add_user|change_password) \S+ ['"]?)(?P<value>[^\s'"]+)""",  # add_user app VALUE
+    r"""\becho ['"]?(?:[\w.-]+:)?(?P<value>[^\s'"]+)['"]? *\|.{0,200}?(?:chpasswd|--password-stdin)""",
+    r"""\bsqlplus (?:-\w+ )*['"]?\w+/(?P<value>[^\s'"@]+)""",  # sqlplus app/VALUE@db
+    # variable "db_password" { default = "VALUE" }, in Terraform
+    rf"""\bvariable "\w*(?:password|secret|token)" *\{{[^{{}}]{{0,400}}?\bdefault *= *{_QUOTED}""",
     rf"""^"[\w.@-]+"[ \t]+{_QUOTED}[ \t\r]*$""",  # "app" "VALUE", in PgBouncer's list of users
     r"^[\w.*/-]+:(?:\d+|\*):(?:\*|[a-z][\w-]*):(?:\*|[a-z][\w-]*):(?P<value>\S+)[ \t\r]*$",  # a line of .pgpass
     r"^[\w.-]+:(?P<value>\$\w+\$\S{16,})",  # a line of .htpasswd
 )
-_HINT = r"pass|pw|psk|secret|cred|cookie|token|key|auth|encrypt|salt|seed|licen|jwt|hmac"
-_HINT_WITHOUT_KEY = r"""@|-[upa]|bearer|basic|identified|user|login|cred|auth|^"|:[\d*]+:|:\$"""
+_HINT = r"pass|pw|psk|secret|cred|cookie|community|token|key|auth|encrypt|salt|seed|licen|jwt|hmac"
+_HINT_WITHOUT_KEY = (
+    r"""@|-[upa]|bearer|basic|identified|user|login|cred|auth|passw|connection|sqlplus|variable|^"|:[\d*]+:|:\$"""
+)
 
 
 class Credential(NamedTuple):

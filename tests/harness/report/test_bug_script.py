@@ -2,6 +2,7 @@
 
 import io
 import json
+import math
 import os
 import shutil
 import signal
@@ -11,7 +12,12 @@ from itertools import product
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from splitbrain.harness.report.bug.saved_data import SavedData
+from splitbrain.harness.report.bug.symptom import Symptoms
+from splitbrain.harness.stored_runs.artefact import read_artefact
+from splitbrain.harness.stored_runs.run import load_results
 from support.bug_reports import (
     ADAPTER,
     WRITES,
@@ -305,3 +311,30 @@ def test_an_erase_after_the_counterexample_does_not_excuse_its_lost_write(tmp_pa
             position = {"index": events[-1]["index"] + number, "time": events[-1]["time"] + number}
             print(json.dumps({**position, "type": kind, "process": 999, "f": "erase", "key": key}), file=file)
     assert "null" in assert_reproduced(tmp_path, "--signature", "lost write", system=system)
+
+
+@pytest.mark.slow
+def test_a_right_answer_proves_nothing_if_the_data_has_a_later_write(tmp_path):
+    command = "['sh', '-c', 'rm -f data/log; exec \"$@\"', 'sh', *super().command(node, nodes)]"
+    system = subclass(tmp_path, f"def command(self, node, nodes): return {command}")
+    fail(tmp_path, "--workload register", system=system)
+    run = tmp_path / "run"
+    test = read_artefact(run).definition
+    test = replace(test, system=str(tmp_path / system))
+    results = load_results(run)
+    (tmp_path / "report").mkdir()
+    saved = SavedData(run, results, test.nodes, tmp_path / "report")
+    [at_crash, *_] = saved.list_restarts("linearizable")
+    symptoms = Symptoms(run, test, test.new_system(), results, "linearizable")
+    assert not symptoms.describe(at_crash).may_be_overwritten
+
+    key = symptoms.describe(at_crash).calls[0].arguments[0]
+    last = json.loads((run / "history.jsonl").read_text().splitlines()[-1])
+    with (run / "history.jsonl").open("a") as file:
+        for number, kind in enumerate(("invoke", "ok"), 1):
+            position = {"index": last["index"] + number, "time": last["time"] + number}
+            print(
+                json.dumps({**position, "type": kind, "process": 999, "f": "write", "key": key, "value": 7}), file=file
+            )
+    at_end = at_crash._replace(data={"n1": at_crash.data["n1"]._replace(time_s=math.inf)})
+    assert Symptoms(run, test, test.new_system(), results, "linearizable").describe(at_end).may_be_overwritten

@@ -43,6 +43,8 @@ def observe(name, values=(), exits="", log="", prepared="0", cannot_ask=False, e
         (LOSS, HEALTHY, HEALTHY, NOT_REPRODUCED),
         (LOSS, HEALTHY, {"values": [4]}, INCONCLUSIVE),
         (LOSS, HEALTHY, {}, INCONCLUSIVE),
+        (LOSS._replace(may_be_overwritten=True), HEALTHY, HEALTHY, INCONCLUSIVE),
+        (LOSS._replace(may_be_overwritten=True), HEALTHY, {"values": [None]}, REPRODUCED),
         (LOSS._replace(doubt="n1 started empty"), HEALTHY, {"values": [None]}, INCONCLUSIVE),
         (CONTROLLED, HEALTHY, {"values": [None, None]}, REPRODUCED),
         (CONTROLLED, {"values": [None, None]}, {"values": [None, None]}, INCONCLUSIVE),

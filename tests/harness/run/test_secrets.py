@@ -118,7 +118,9 @@ def test_a_later_command_in_another_shell_shows_no_secret(night, tmp_path):
         assert "ERROR started with" in run(night, "show", path, "--timeline")
         run(night, "report", path, "--output", tmp_path / f"{path.name}.html")
     answered = list_runs(night)[1]
-    run(night, "check", answered, "--graph", tmp_path / "graph.svg", expected=[1])
+    for number, source in enumerate((answered, answered / "history.jsonl")):
+        run(night, "check", source, "--graph", tmp_path / f"graph-{number}.svg", expected=[1])
+    run(night, "report", answered / "history.jsonl", "--all", "--json", "--output", tmp_path / "history.html")
     with with_secrets():
         run(night, "export", answered, *SYSTEM, "--pytest", tmp_path / "test_answer.py")
     assert search(tmp_path) == {}

@@ -69,6 +69,15 @@ CONFIGURATIONS = [
     "ALTER USER app WITH ENCRYPTED PASSWORD '%';",
     "CREATE USER app IDENTIFIED WITH mysql_native_password BY '%';",
     "CHANGE MASTER TO MASTER_USER='app', MASTER_PASSWORD='%';",
+    "SET PASSWORD FOR 'app'@'localhost' = '%';",
+    "etcdctl user add root:%",
+    "rabbitmqctl add_user app %",
+    'echo "root:%" | chpasswd',
+    "echo % | docker login --password-stdin registry.invalid",
+    "sqlplus app/%@db",
+    "rocommunity %",
+    'variable "db_password" {\n  type = string\n  default = "%"\n}',
+    'KafkaServer { PlainLoginModule required user_app="%"; };',
     "mongosh -u app -p % --eval 1",
     # Other languages of configuration.
     '[{rabbit, [{default_pass, <<"%">>}]}].',
@@ -99,6 +108,8 @@ PROGRAMS = [
     "['password' => '%']",
     'properties.put("password", "%");',
     'source.setPassword("%");',
+    'DriverManager.getConnection(url, "app", "%");',
+    'connect("host=db password=%", 5)',
     'client.login("app", "%")',
 ]
 AMBIGUOUS = [
@@ -145,6 +156,8 @@ token = tokens[index]
 def connect(password=None, token=default_token_2024): pass
 print("wrong password", "again")
 secret = get_secret("database")
+print('write accepted, fencing token=%d'%value[0],flush=True)
+log("invalid token: checksum mismatch", "password: incorrect", "lease token=77123", "Unexpected token: EOF_MARKER")
 """
 
 
@@ -200,6 +213,16 @@ def test_the_secret_is_known_without_the_punctuation_around_it(template):
 def test_the_parts_of_a_syntax_combine_freely(key, quoted_key, separator, value, surrounding):
     text = surrounding.replace("@", quoted_key.format(key) + separator + value.replace("%", RANDOM))
     assert [value.text for value in read("kv.conf", text).values] == [RANDOM]
+
+
+def test_a_secret_in_a_string_ends_before_the_code_that_follows():
+    assert [value.text for value in read("kv.py", f"connect('password={RANDOM}'+suffix,timeout=1)").values] == [RANDOM]
+
+
+def test_a_commit_is_no_secret_though_it_looks_random():
+    inventory = Inventory()
+    inventory.add_variables([("GIT_SHA", "03aeb5174c77fe09"), ("LICENCE", "4c77fe0903aeb517")])
+    assert [value.name for value in inventory.values] == ["LICENCE"]
 
 
 def test_settings_and_ordinary_code_have_no_secret():

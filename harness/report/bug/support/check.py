@@ -46,6 +46,7 @@ class Symptom(NamedTuple):
       tells a lost update from a node that has not loaded its data at all.
 
     Nodes get `limit_s` to answer, and are watched for `settle_s` more. A `doubt` says why a match would prove nothing.
+    If the wrong value `may_be_overwritten` in the saved data, then a right answer proves nothing either.
     """
 
     calls: Sequence[Call]
@@ -60,6 +61,7 @@ class Symptom(NamedTuple):
     must_agree: bool = False
     control: Expectation | None = None
     doubt: str | None = None
+    may_be_overwritten: bool = False
 
     @property
     def is_fatal(self) -> bool:
@@ -259,6 +261,8 @@ def _judge_observations(symptom: Symptom, observers: Sequence[Observer]) -> Verd
         return _judge_silence(symptom, [silent[name].describe_error() for name in symptom.silent])
     if silent:
         return Verdict(INCONCLUSIVE, f"{', '.join(silent)} did not answer")
+    if symptom.may_be_overwritten:
+        return Verdict(INCONCLUSIVE, "the nodes answered as expected, but their data has a later update of that key")
     return Verdict(NOT_REPRODUCED, "the nodes answered as expected")
 
 

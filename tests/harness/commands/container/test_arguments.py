@@ -107,3 +107,9 @@ def test_docker_reads_any_path_as_it_was_meant():
     path = Path('/a b,readonly/c:d/"e"\nf')
     (fields,) = csv.reader([Mount(path, path, False).format()])
     assert fields == ["type=bind", f"source={path}", f"target={path}", "readonly"]
+
+
+def test_pytest_must_be_installed_to_get_into_the_image(monkeypatch):
+    monkeypatch.setattr("splitbrain.harness.commands.container.arguments.find_spec", lambda name: None)
+    with pytest.raises(UsageError, match="pip install"):
+        build_inner_command(["pytest"], COMMANDS)
