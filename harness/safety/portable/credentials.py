@@ -83,7 +83,7 @@ _LOOSE_SYNTAXES = (
     rf"[ \t]+(?![#{{:]){_BARE}",  # with password VALUE on n1
 )
 _PHRASE = rf"""[ \t]*[=:][ \t]+(?P<value>[^\s"'`$&!|>\[{{]\S*(?: +[^\s#;/=]+){{1,20}}?){_LINE_END}"""
-"""A value without quotes that has spaces: `password: correct horse`."""
+"""A value without quotes that has spaces: `password: TWO WORDS`."""
 
 _WITHOUT_KEY = (
     # kv://app:VALUE@host, even with an unescaped `/` or `@`, but not kv://host:80/me@home

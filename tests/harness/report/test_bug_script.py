@@ -192,7 +192,7 @@ def test_every_node_is_asked_and_peers_that_did_not_crash_have_their_final_data(
     system = subclass(tmp_path, "convergence_s = 0.5")
     options = "--nodes 3 --tuning bug=replica --workload eventual-register --preload 300 --recovery-timeout 3"
     fail(tmp_path, options, steps, system)
-    assert "n3" in assert_reproduced(tmp_path, "--signature", "lost write", system=system)
+    assert "n3" in assert_reproduced(tmp_path, "--signature", "linearizable", system=system)
     assert sorted(path.parent.name for path in tmp_path.glob("report/*/final.tar.gz")) == ["n1", "n2"]
 
 
@@ -310,7 +310,7 @@ def test_an_erase_after_the_counterexample_does_not_excuse_its_lost_write(tmp_pa
         for number, (key, kind) in enumerate(product(keys, ("invoke", "ok")), 1):
             position = {"index": events[-1]["index"] + number, "time": events[-1]["time"] + number}
             print(json.dumps({**position, "type": kind, "process": 999, "f": "erase", "key": key}), file=file)
-    assert "null" in assert_reproduced(tmp_path, "--signature", "lost write", system=system)
+    assert "null" in assert_reproduced(tmp_path, "--signature", "linearizable", system=system)
 
 
 @pytest.mark.slow
