@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from splitbrain.harness.safety.inventory import Inventory, find_printed_credentials
+from splitbrain.harness.safety.inventory import Inventory, find_printed_credentials, may_have_printed_credentials
 from splitbrain.harness.safety.matching import Match, Matcher, Value
 from splitbrain.harness.safety.placeholders import FREE_TEXT_OPTIONS, PLACEHOLDER
 from splitbrain.harness.safety.portable.credentials import Credential, find_credentials
@@ -60,6 +60,13 @@ class Secrets:
 
     def hide(self, text: str) -> str:
         return replace_secrets(text, self.find(text))
+
+    def hide_lines(self, lines: list[str]) -> list[str]:
+        """Do what `hide` does for each line, but much faster for lines without secrets."""
+        text = "\n".join(lines)
+        if may_have_printed_credentials(text) or self._matcher.find_all(text):
+            return list(map(self.hide, lines))
+        return lines
 
     def restore(self, text: str) -> str:
         """Return a hidden text with the values that are known here. It must not be shown."""

@@ -35,7 +35,11 @@ _KEYS_OF_DATA = ("key", "seed")
 """In a client or a log, these usually have nothing to do with secrets."""
 _MIN_KEY_LENGTH = 16
 _MAX_LINE_LENGTH = 2000
-_PRINTED_HINT = r"pass|pw|secret|token|cookie|cred|auth|encrypt|\wkey|[-_.]key|bearer|basic|identified|:\S+@| -[upa]"
+_PRINTED_HINTS = (
+    *("pass", "pw", "secret", "token", "cookie", "cred", "auth", "encrypt", r"key(?<=[\w.-]key)"),
+    *("bearer", "basic", "identified", "@", " -[upa]"),
+)
+"""Output without any of these has no credential. One search for each is much faster than one search for all."""
 _PLACEHOLDER = (
     r"\$[A-Z_\d]+|\$[a-z_]+|\$[({]\w.*|\{[\w.\[\]'\"()!]*(?:\}.*)?|\{\{.*\}\}"
     r"|%(?:\(\w+\))?\d*[sdrvqx]|<\w+>|\*+|VALUE|PASSWORD"
@@ -214,9 +218,14 @@ class Inventory:
         return (text, secrecy) in self._known
 
 
+def may_have_printed_credentials(text: str) -> bool:
+    lower_case = text.lower()
+    return any(re.search(hint, lower_case) for hint in _PRINTED_HINTS)
+
+
 def find_printed_credentials(text: str) -> list[Credential]:
     """Return the credentials in a line of a log or in an error, where keys are data, and most tokens are numbers."""
-    if not re.search(_PRINTED_HINT, text.lower()):
+    if not may_have_printed_credentials(text):
         return []
     return [each for each in find_credentials(text) if _is_plausible(each) and _is_printed_secret(each, text)]
 
@@ -225,7 +234,7 @@ def _is_printed_secret(credential: Credential, text: str) -> bool:
     key = credential.key.lower()
     if key in _KEYS_OF_DATA or len(credential.text) < MIN_SECRET_LENGTH:
         return False
-    line = text[max(0, credential.start - _MAX_LINE_LENGTH) : credential.start]
+    line = text[max(0, credential.start - _MAX_LINE_LENGTH) : credential.start].rpartition("\n")[2]
     if re.match(r"\$[A-Z_]{2}", credential.text) or f"${credential.name.upper()}" in line:  # hidden already
         return False
     if key in ("token", "cookie", "pass") and not _looks_generated(credential.text):

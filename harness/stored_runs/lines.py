@@ -4,17 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 
 from splitbrain.harness.environments.sim.programs.output import PrintedLine
 from splitbrain.harness.stored_runs.secrets import read_secrets
 
 MAX_LINE_BYTES = 1000
+_BATCH_LINES = 100
 
 
 def read_lines(path: Path, offset: int = 0) -> Iterator[tuple[int, str]]:
     """Yield the offset and the text of each line from there on. Long lines are cut short."""
     secrets = read_secrets(path.parent.parent)
+    raw_lines = _read_raw_lines(path, offset)
+    while batch := dict(islice(raw_lines, _BATCH_LINES)):
+        yield from zip(batch, secrets.hide_lines(list(batch.values())), strict=True)
+
+
+def _read_raw_lines(path: Path, offset: int) -> Iterator[tuple[int, str]]:
     with suppress(OSError), path.open("rb") as file:
         file.seek(offset)
         while line := file.readline(MAX_LINE_BYTES):
@@ -25,7 +33,7 @@ def read_lines(path: Path, offset: int = 0) -> Iterator[tuple[int, str]]:
             text = line.decode(errors="replace").rstrip("\r\n")
             if length > len(line) + 1:  # more than the newline was cut off
                 text += "..."
-            yield offset, secrets.hide(text)
+            yield offset, text
             offset += length
 
 

@@ -38,11 +38,8 @@ class Talkative(splitbrain.System):
     workloads = ("register",)
     recovery_timeout_s = 2
     has_clients = False
-    settings = {"bug": ["crash", "answer", "complaint", "adapter"], "token": ["none", os.environ.get("SETTING", "")]}  # noqa: RUF012
-
-    def __init__(self, **keywords):
-        super().__init__(**keywords)
-        self.checks = [Complaint] if self.tuning["bug"] == "complaint" else []
+    checks = (Complaint,)
+    settings = {"bug": ["crash", "answer", "adapter"], "token": ["none", os.environ.get("SETTING", "")]}  # noqa: RUF012
 
     def variables(self, node, nodes):
         return {"API_KEY": "Zq7&variable/" + "7391", "ADDRESS": node.address}

@@ -14,7 +14,7 @@ import pytest
 
 from splitbrain.harness.run.secrets import RunSecrets
 from splitbrain.harness.safety.hiding import list_strings
-from splitbrain.harness.stored_runs.run import SavedResults
+from splitbrain.harness.stored_runs.run import SavedResults, load_results
 from splitbrain.harness.testing.run import simulate
 from support import talkative_store
 from support.local_commands import run_command
@@ -35,7 +35,7 @@ time_limit_s = 2
 [axes]
 system = "talkative_store.py"
 env = "{environment}"
-tuning = ["bug=crash,token={token}", "bug=answer", "bug=complaint", "bug=adapter"]
+tuning = ["bug=crash,token={token}", "bug=answer", "bug=adapter"]
 nodes = 1
 nemesis = "kill"
 interval = 0.5
@@ -78,7 +78,7 @@ def with_secrets(**more):
 
 @pytest.fixture(scope="module", params=["local", "sim"])
 def night(request, tmp_path_factory):
-    """A directory in which a campaign has failed in four ways."""
+    """A directory in which a campaign has failed in three ways."""
     directory = tmp_path_factory.mktemp("night")
     copy_adapter(directory)
     (directory / "plan.toml").write_text(PLAN.format(environment=request.param, token=SHELL["SETTING"]))
@@ -192,3 +192,10 @@ def test_a_password_that_is_a_word_of_the_results_changes_nothing_that_code_read
     with mock.patch.dict(os.environ, {f"PASSWORD_{number}": word for number, word in enumerate(words)}):
         hidden = RunSecrets(failed.test, failed.test.new_system(), tmp_path).hide_in_results(failed.results)
     assert summarize(hidden) == summarize(failed.results)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("night", ["local"], indirect=True)
+def test_a_signature_has_a_name_for_each_word_of_a_secret(night):
+    signatures = load_results(list_runs(night)[1]).signatures
+    assert "cannot log in with $DB_PASSWORD $DB_PASSWORD" in [signature.rule for signature in signatures]

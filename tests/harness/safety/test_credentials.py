@@ -238,6 +238,7 @@ def test_settings_and_ordinary_code_have_no_secret():
         (f"FATAL bad password: {RANDOM}", [RANDOM]),
         ("password authentication failed for user app", []),
         ("password: rejected", []),
+        (f"got $PASSWORD\npassword={WORD}", [WORD]),
         ("lock granted, token=1234567890 key=Zx81Kq0pLm", []),
         ("compaction pass: 12000 keys", []),
     ],
