@@ -1,6 +1,7 @@
 """A stand-in for a Docker Engine, which has some images, pulls others, builds nothing, and notes what it is asked."""
 
 import base64
+import gc
 import json
 import socketserver
 import threading
@@ -30,6 +31,7 @@ def serve_engine(directory):
             yield engine
         finally:
             engine.shutdown()
+            gc.collect()  # or the finalizers of the SDK's connection pools would run in some later test
 
 
 class _Handler(BaseHTTPRequestHandler):

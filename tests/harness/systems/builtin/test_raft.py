@@ -5,6 +5,7 @@ The cluster is a script: what each connect and each call does, in order. Time pa
 
 from __future__ import annotations
 
+import gc
 from typing import NamedTuple
 
 import msgspec
@@ -153,6 +154,13 @@ DEFINITE = [
     ("redirected in circles", [redirect("n2"), redirect("n1"), redirect("n2"), redirect("n1"), OK]),
     ("redirected to whom it asked", [redirect("n1")]),
 ]
+
+
+@pytest.fixture(autouse=True, scope="module")
+def collect_garbage():
+    """A nested answer reaches the limit of recursion, where the finalizers of other tests' garbage would fail."""
+    gc.collect()
+
 
 UNCERTAIN = [
     ("silence", [SILENCE]),
