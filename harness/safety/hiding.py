@@ -70,7 +70,7 @@ class Secrets:
 
     def restore(self, text: str) -> str:
         """Return a hidden text with the values that are known here. It must not be shown."""
-        texts = {f"${value.name}": value.text for value in reversed(self.values)}
+        texts = {f"${value.name.upper()}": value.text for value in reversed(self.values)}
         return re.sub(PLACEHOLDER, lambda placeholder: texts.get(placeholder[0], placeholder[0]), text)
 
     def hide_command(self, command: str) -> str:
@@ -142,7 +142,7 @@ def replace_secrets(text: str, replacements: Iterable[Replacement]) -> str:
     position = 0
     for start, end, value in replacements:
         if end > position:
-            parts += [text[position:start], f"${value.name}"]
+            parts += [text[position:start], f"${value.name.upper()}"]
             position = end
     return "".join([*parts, text[position:]])
 

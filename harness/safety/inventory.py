@@ -136,8 +136,9 @@ class Inventory:
             self.add_command(shlex.split(client or ""))
         except ValueError:  # a stored run may have any text
             self.add_text(client or "")
+        # A setting is usually a choice among words, such as `lock-token=fencing`, and tells one test from another.
         for setting in (tuning or "").split(","):
-            self.add_command([f"--{setting}"])
+            self.add_output(setting)
 
     def add_output(self, text: str) -> None:
         """Add the credentials in a line of a log or in an error."""

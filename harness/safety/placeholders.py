@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-PLACEHOLDER = r"\$[A-Za-z_]\w*"
+PLACEHOLDER = r"\$[A-Z_][A-Z\d_]+"
+"""It has only capitals, unlike a word of the tested system such as MongoDB's `$inc`."""
 
 FREE_TEXT_OPTIONS = ("client", "tuning")
 """The options of a test that may have secrets, and are therefore shown with placeholders."""
@@ -23,3 +24,8 @@ def could_stand_for(hidden: str, text: str) -> bool:
             return False
         position += len(part)
     return text.endswith(last, position + 1)
+
+
+def without_names(hidden: str) -> str:
+    """Return the text with the same placeholder for every secret, since their names depend on the shell."""
+    return re.sub(PLACEHOLDER, "$SECRET", hidden)

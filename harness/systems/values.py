@@ -69,9 +69,7 @@ def _gather(system: System, sources: _Sources, names: Sequence[str], places: Seq
     inventory.add_variables(sorted(os.environ.items()))
     if isinstance(system, HasDeployedValues):
         system._add_deployed_values(inventory)
-    for name, value in system.tuning.items():
-        inventory.add_command([f"--{name}={value}"])
-    inventory.add_options(sources.client, tuning=None)
+    inventory.add_options(sources.client, ",".join(f"{name}={value}" for name, value in system.tuning.items()))
     for name, value in sources.variables:
         _add_variable(inventory, name, value, places)
     for command in commands:

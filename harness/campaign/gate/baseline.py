@@ -25,7 +25,7 @@ from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.hiding import find_given_secrets
-from splitbrain.harness.safety.placeholders import PLACEHOLDER
+from splitbrain.harness.safety.placeholders import without_names
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import Cell
@@ -84,8 +84,7 @@ class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def _parse_tuning(self) -> set[str]:
         """Return the tuning as a set of `name=value` strings. The last value of a repeated name wins."""
-        # The name of a secret depends on the shell, and the scope must not.
-        tuning = re.sub(PLACEHOLDER, "$SECRET", hide_option("tuning", self.tuning or ""))
+        tuning = without_names(hide_option("tuning", self.tuning or ""))
         if self.system in _UNDERSCORE_INSENSITIVE_SYSTEMS:
             tuning = tuning.replace("_", "-")
         return set({part.partition("=")[0]: part for part in tuning.split(",") if part}.values())
@@ -195,7 +194,7 @@ class Baseline(msgspec.Struct, frozen=True):
 
     def _is_same(self, failure: Signature, accepted: Signature) -> bool:
         if differs_in_secrets(failure, accepted):
-            return not self.hides_secrets or re.search(PLACEHOLDER, str(accepted)) is not None
+            return not self.hides_secrets or without_names(str(failure)) == without_names(str(accepted))
         return failure == accepted
 
     def accepts(self, row: Row, signature: Signature | None) -> bool:

@@ -33,7 +33,7 @@ _STOP_TIMEOUT_S = 90
 """How long the command may take to tear its nodes down after a signal."""
 
 _BASIC_OPTIONS = (
-    *("--network", "none"),  # the nodes have networks of their own inside
+    *("--network", "none"),  # the nodes' networks are created inside
     *("--cap-drop", "ALL", "--security-opt", "no-new-privileges", "--no-healthcheck", "--label", LABEL),
 )
 _PRIVILEGES = (

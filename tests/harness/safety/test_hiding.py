@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.failures.signature import Identity
-from splitbrain.harness.safety.hiding import Secrets, hide_options_in_json, select_secrets
+from splitbrain.harness.safety.hiding import Secrets, find_given_secrets, hide_options_in_json, select_secrets
 from splitbrain.harness.safety.matching import Matcher, Value
 from splitbrain.harness.safety.placeholders import could_stand_for
 from splitbrain.harness.safety.secrecy import Secrecy
@@ -73,6 +73,16 @@ def test_json_loses_the_secrets_of_options_only():
     document = {"rows": [cell], "client": 7, "reason": '"tuning":"kept"'}
     hidden = msgspec.json.decode(hide_options_in_json(msgspec.json.encode(document)))
     assert hidden == document | {"rows": [cell | {"client": "kv --password '$PASSWORD'", "tuning": "a=1,token=$TOKEN"}]}
+
+
+def test_a_password_in_a_setting_is_hidden_though_it_is_a_word():
+    assert find_given_secrets(tuning="a=1,db-password=madeup").hide("got madeup") == "got $PASSWORD"
+
+
+def test_a_variable_in_lower_case_gets_a_placeholder_too():
+    hidden = Secrets([Value("db_password", "madeup", Secrecy.CERTAIN)]).hide("got madeup")
+    assert could_stand_for(hidden, "got madeup")
+    assert "madeup" not in hidden
 
 
 def test_an_error_and_its_causes_lose_their_secrets():

@@ -290,3 +290,22 @@ def test_a_scope_has_no_secret_and_matches_an_earlier_scope_that_has(failed, acc
 def test_a_failure_is_neither_new_nor_gone_because_its_secret_is_now_hidden(failed):
     comparison = compare_campaigns([failed(REVEALED)], [failed(HIDDEN)])
     assert (len(comparison.known), comparison.new, comparison.gone) == (1, [], [])
+
+
+@pytest.mark.parametrize("name", ["lock-token", "cookie", "compaction-pass"])
+def test_a_setting_whose_name_only_sounds_secret_keeps_its_scope(failed, accept, name):
+    accepted = accept(failed(STALE, tuning=f"{name}=fencing"))
+    assert accepted.accepts(failed(STALE, tuning=f"{name}=fencing"), STALE)
+    assert not accepted.accepts(failed(STALE, tuning=f"{name}=random"), STALE)
+
+
+def test_an_operator_with_a_dollar_sign_is_no_placeholder(failed, accept):
+    accepted, other = Signature("updates", "$set was lost"), Signature("updates", "$inc was lost")
+    for known in (accept(failed(accepted)), write_as_earlier_release(accept, failed(accepted))):
+        assert not known.accepts(failed(other), other)
+    assert not accept(failed(STALE, tuning="update=$set")).accepts(failed(STALE, tuning="update=$inc"), STALE)
+
+
+def test_a_placeholder_in_a_new_entry_excuses_no_other_word(failed, accept):
+    other = Signature("login", "cannot log $OTHER with $PW $PW today")
+    assert not accept(failed(HIDDEN)).accepts(failed(other), other)
