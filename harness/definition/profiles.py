@@ -43,7 +43,7 @@ PROFILES: Final = {
     LOAD: "no faults and a heavy load",
     MIX: "random faults of all kinds",
 }
-"""Consecutive seeds take these in turn, without those that are not possible. Those that find most come first."""
+"""The profiles that find most come first. `list_rotation` says in which order seeds take them."""
 
 SHORT_PROFILES: Final = (LOAD, MIX)
 """These find little. On real nodes they get half of the time limit, unless the user names them."""
@@ -71,6 +71,7 @@ STRESS_SHARE: Final = 0.75
 """The share of runs without crash points that have stress settings. The others test the defaults."""
 
 _MIN_NODES_FOR_FAILOVER = 3
+_NO_ACTIONS = f"it needs one of the adapter's own faults, or {' or '.join(ACTION_FAULTS)}"
 
 _PARTS: Final = {
     **{fault: {"kill"} for fault in ("restart", "disk", "shutdown", "upgrade", *DATA_FAULTS)},
@@ -95,6 +96,8 @@ class Situation(Struct, frozen=True):
     unsupported: Collection[str] = ()
     predates_actions: bool = False
     """Whether the test's revision lacks the profile `ACTIONS`, which would give its seeds other profiles."""
+    has_conditions: bool = False
+    """Whether the test's revision has conditions. The profile `ACTIONS` then needs neither points nor crashes."""
 
     @property
     def actions(self) -> list[str]:
@@ -113,6 +116,13 @@ class Situation(Struct, frozen=True):
 
 def find_obstacle(profile: str, situation: Situation) -> str | None:
     """Return why the profile is not possible, or None if it is."""
+    if profile == ACTIONS and situation.has_conditions:
+        return None if situation.actions else _NO_ACTIONS
+    return find_crash_obstacle(profile, situation)
+
+
+def find_crash_obstacle(profile: str, situation: Situation) -> str | None:
+    """Return why the profile cannot inject its faults, or None if it can. `ACTIONS` may still sweep conditions."""
     if profile in POINT_PROFILES and situation.no_points:
         return situation.no_points
     if profile in (NESTED, REJOIN) and len(situation.nodes) == 1:
@@ -126,7 +136,7 @@ def find_obstacle(profile: str, situation: Situation) -> str | None:
         needed = find_first_revision(lambda behaviour: behaviour.has_actions)
         return f"it needs --revision {needed} or later"
     if profile == ACTIONS and not situation.actions:
-        return f"it needs one of the adapter's own faults, or {' or '.join(ACTION_FAULTS)}"
+        return _NO_ACTIONS
     return "every fault is excluded" if profile == MIX and not situation.faults else None
 
 
@@ -179,6 +189,16 @@ def list_requested(exploration: Exploration) -> list[str]:
     """Return the profiles that the user asks for."""
     wanted = exploration.profiles or PROFILES
     return [name for name in PROFILES if is_listed(name, wanted) and not is_listed(name, exploration.excluded)]
+
+
+def list_rotation(exploration: Exploration, situation: Situation) -> list[str]:
+    """Return the profiles that consecutive seeds take in turn: those that are requested and possible."""
+    possible = [name for name in list_requested(exploration) if not find_obstacle(name, situation)]
+    if ACTIONS not in possible or not situation.has_conditions:
+        return possible
+    others = [name for name in possible if name != ACTIONS]
+    # No other profile is sure to call an action. Without points, the first seeds keep the profiles that they had.
+    return [*others, ACTIONS] if situation.no_points else [ACTIONS, *others]
 
 
 def is_listed(profile: str, names: Collection[str]) -> bool:

@@ -100,6 +100,12 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether the keys that a node has served before are an obligation apart from the other keys that it refuses."""
     repeats_own_sizes: bool = False
     """Whether old keys that refuse a newer key's large value are given a value that they have accepted before."""
+    has_conditions: bool = False
+    """Whether episodes of `explore` can have a condition, and `points-actions` sweeps actions under conditions."""
+    learns_failover: bool = False
+    """Whether episodes stop waiting for a failover once such a wait has been in vain."""
+    updates_during_catch_up: bool = False
+    """Whether clients send some updates while recovery waits for a follower to catch up."""
 
 
 _FIRST = Behaviour()
@@ -161,15 +167,15 @@ _TENTH = replace(
     separates_former_keys=True,
     repeats_own_sizes=True,
 )
+_ELEVENTH = replace(_TENTH, has_conditions=True, learns_failover=True, updates_during_catch_up=True)
 
-BEHAVIOURS: Mapping[int, Behaviour] = dict(
-    enumerate([_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH], start=1)
-)
+_IN_ORDER = (_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH, _ELEVENTH)
+BEHAVIOURS: Mapping[int, Behaviour] = dict(enumerate(_IN_ORDER, start=1))
 
 FIRST: Final = min(BEHAVIOURS)
 LATEST: Final = max(BEHAVIOURS)
 
-Revision = Literal[2, 3, 4, 5, 6, 7, 8, 9, 10]
+Revision = Literal[2, 3, 4, 5, 6, 7, 8, 9, 10, 11]
 """The revisions that a test can store. A test without a revision has the first."""
 
 

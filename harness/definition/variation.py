@@ -53,7 +53,7 @@ def _apply_preset(test: Test, preset: presets.Preset) -> Test:
 def _explore(test: Test, exploration: Exploration) -> Test:
     """Return the test with the faults, the load and the settings of a profile of `--nemesis explore`."""
     situation = find_situation(test)
-    possible = [name for name in profiles.list_requested(exploration) if not profiles.find_obstacle(name, situation)]
+    possible = profiles.list_rotation(exploration, situation)
     if not possible:
         message = "--nemesis explore: no profile is left to run"
         reasons = "; ".join(f"{name}: {reason}" for name, reason in list_unexplored(test).items())
@@ -201,6 +201,7 @@ def find_situation(test: Test) -> profiles.Situation:
         custom_with_stop=[name for name, fault in list_custom_faults(system).items() if has_stop(fault)],
         unsupported=unsupported,
         predates_actions=not test.behaviour.has_actions,
+        has_conditions=test.behaviour.has_conditions,
     )
 
 
