@@ -14,6 +14,7 @@ FAULT = "fault"
 PROFILE = "profile"
 LAYER = "layer"
 POINT = "point"
+PAIR = "action"
 
 DELETES = "deletes"
 SIZES = "sizes"
@@ -37,7 +38,7 @@ COMPACTION = "files"
 
 
 class Request(msgspec.Struct, frozen=True):
-    """Something that was asked of a run: a fault, a profile, a layer, or the retry of a crash point that has failed.
+    """Something that was asked of a run: a fault, a profile, a layer, or the retry of a point or an action that failed.
 
     A request that happened has a `count` and `evidence`. Otherwise, `skipped` says why it did not happen. A campaign
     passes its gate only if each required request happened in some run.
@@ -57,6 +58,15 @@ class PointRow(msgspec.Struct, frozen=True):
     point: str
     seen: Count
     hit: Count = 0
+
+
+class PairRow(msgspec.Struct, frozen=True):
+    """An action under a condition, and the `episodes` that it had. It `is_left` if no run of the store has done it."""
+
+    action: str
+    condition: str
+    episodes: Count = 0
+    is_left: bool = True
 
 
 def report_unmet(kind: str, name: str, reason: str, is_required: bool = False) -> Gap:
@@ -112,6 +122,18 @@ def sum_point_rows(rows: Iterable[PointRow]) -> list[PointRow]:
         seen[row.point] += row.seen
         hit[row.point] += row.hit
     return [PointRow(point, min(seen[point], MAX_INTEGER), min(hit[point], MAX_INTEGER)) for point in sorted(seen)]
+
+
+def sum_pair_rows(rows: Iterable[PairRow]) -> list[PairRow]:
+    """Return one row for each pair. It is left only if all of its rows say so."""
+    totals: dict[tuple[str, str], PairRow] = {}
+    for row in rows:
+        earlier = totals.get((row.action, row.condition), PairRow(row.action, row.condition))
+        episodes = min(earlier.episodes + row.episodes, MAX_INTEGER)
+        totals[row.action, row.condition] = PairRow(
+            row.action, row.condition, episodes, earlier.is_left and row.is_left
+        )
+    return [totals[key] for key in sorted(totals)]
 
 
 def rank_points(points: Iterable[PointRow]) -> list[PointRow]:

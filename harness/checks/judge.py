@@ -37,6 +37,7 @@ from splitbrain.harness.checks.points import (
     find_last_hit,
     list_earlier_faults,
     list_point_rows,
+    name_condition,
     name_point,
     name_unsynced_files,
 )
@@ -48,6 +49,7 @@ from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, HISTORY_CHECK, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Gap
+from splitbrain.harness.nemesis.faults.custom import has_worked, list_calls
 from splitbrain.harness.nemesis.history import INTERRUPTED, recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.systems.checks import HasCaveats
@@ -106,6 +108,7 @@ def judge(
     if observations.layer_failure is not None or is_history_in_doubt:  # a violation would be withdrawn
         on_violation = _do_nothing
     faults = tuple(_review_interruption(row, observations.excuses) for row in _list_faults(events, observations))
+    faults = _review_refusals(faults)
     requests = Requests(test, observations, faults, events)
     exits = find_unexplained_exits(observations.exits or (), observations.excuses)
 
@@ -214,6 +217,21 @@ def _review_interruption(row: FaultRow, excuses: Sequence[Excuse]) -> FaultRow:
     return msgspec.structs.replace(row, evidence=None, trouble=f"{row.evidence[INTERRUPTED]}; {advice}")
 
 
+def _review_refusals(rows: Sequence[FaultRow]) -> tuple[FaultRow, ...]:
+    """Return the rows. The refusals of a custom fault are evidence only if the fault has worked at some time."""
+    working = {row.fault for row in rows if has_worked(row.evidence)}
+
+    def review(row: FaultRow) -> FaultRow:
+        calls = list_calls(row.evidence)
+        if calls is None or row.fault in working:
+            return row
+        errors = [each.last_error for each in calls if each.failed]
+        trouble = f"{errors[0]}; no call of it has worked in this run" if errors else None
+        return msgspec.structs.replace(row, evidence=None, trouble=trouble)
+
+    return tuple(map(review, rows))
+
+
 def _amend_checks(
     checks: dict[str, Check],
     test: Test,
@@ -241,7 +259,7 @@ def _amend_checks(
 def _name_earlier_crashes(
     checks: dict[str, Check], test: Test, observations: RunObservations, faults: Sequence[FaultRow], onsets: Onsets
 ) -> dict[str, Check]:
-    """Return the checks, of which each failed one names the crash that preceded its violation."""
+    """Return the checks, of which each failed one names the condition and the crash that preceded its violation."""
     if any(row.point for row in faults):
         checks = add_points_to_signatures(checks, faults, observations.rounds, onsets)
         if test.look_for:  # once more, since the point may have become the shape of its signature
@@ -249,6 +267,7 @@ def _name_earlier_crashes(
 
     def explain(name: str, check: Check) -> Check:
         onset_s = onsets.date_first(name, check)
+        check = name_condition(check, observations.rounds, onset_s)
         check = name_point(check, find_last_hit(faults, observations.rounds, onset_s))
         return name_unsynced_files(check, list_earlier_faults(faults, onset_s)) if test.tests_first_start else check
 

@@ -19,6 +19,7 @@ from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import Downtime, Excuse
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.gaps import Gap
+from splitbrain.harness.nemesis.delays import Delay
 from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.nemesis.substitution import Substitution
 from splitbrain.harness.nodes.runtime import Origin
@@ -30,6 +31,7 @@ class Round(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `nodes` lists the leader and then the followers, if the system has a leader. `problem` says why a step failed.
     `steps` repeat the round, if it has others than the test's scenario: they were drawn, or name the points reached.
+    `delays` are the waits that no step has asked for, and `condition` is that of an episode of `explore`.
     """
 
     begin: Second
@@ -37,6 +39,8 @@ class Round(msgspec.Struct, frozen=True, omit_defaults=True):
     nodes: tuple[Node, ...] = ()
     problem: str | None = None
     steps: tuple[str, ...] = ()
+    delays: tuple[Delay, ...] = ()
+    condition: str | None = None
 
 
 def measure_rounds(rounds: Sequence[Round]) -> float:

@@ -114,6 +114,12 @@ def name_point(check: Check, hit: PointHit | None) -> Check:
     return explain_failure(check, sentence)
 
 
+def name_condition(check: Check, rounds: Sequence[Round], onset_s: float) -> Check:
+    """Return a failed check with the condition of the episode in which it failed in its reason, if that had one."""
+    condition = next((played.condition for played in rounds if played.begin <= onset_s <= played.end), None)
+    return explain_failure(check, f"The condition of that episode was: {condition}.") if condition else check
+
+
 class _Loss(Struct, frozen=True):
     """The parts of the disk layer's report on a power failure that name files."""
 

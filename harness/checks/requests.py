@@ -24,11 +24,14 @@ from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.gaps import Effect, Gap, derive_skipped
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import ON
+from splitbrain.harness.nemesis.faults.custom import NO_WAIT, REPEAT
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault, list_alternatives
 from splitbrain.harness.nemesis.selection import is_skipped, missing_capabilities, select_layers
 from splitbrain.harness.nemesis.substitution import CONTEXT_ADVICE, describe_substitutions
+
+_NO_EVIDENCE = "there was no evidence that it took effect as the condition of an episode"
 
 
 class Requests:
@@ -47,11 +50,12 @@ class Requests:
         self._test = test
         self._observations = observations
         self._events = events
+        self._has_conditions = test.behaviour.has_conditions
 
         tested = omit_closing(faults)
         self.faults = [row for row in tested if not self._had_nothing_to_affect(row)]
         dropped = {row.fault for row in tested} - {row.fault for row in self.faults}
-        self._unused = {name: reason for name, reason in observations.unused.items() if name in dropped}
+        self._unused = {name: observations.unused.get(name, _NO_EVIDENCE) for name in sorted(dropped)}
         """The types of fault of which no injection had anything to affect, with the reasons."""
         self._counted = [
             fault
@@ -82,11 +86,19 @@ class Requests:
         return replace(outcome, message=self.check.reason) if is_unexplained else outcome
 
     def _had_nothing_to_affect(self, row: FaultRow) -> bool:
-        """Return whether the fault lacks evidence only because the nodes never use what it acts on."""
-        if row.fault not in self._observations.unused or row.proved or row.trouble or row.lost:
+        """Return whether the fault lacks evidence only because the nodes did not use what it acts on."""
+        is_idle = row.fault in self._observations.unused or self._is_condition(row)
+        if not is_idle or row.proved or row.trouble or row.lost:
             return False
         # A fault that the user has named needs evidence, whatever the program does.
         return not self._test.names_fault(row.fault)
+
+    def _is_condition(self, row: FaultRow) -> bool:
+        """Return whether an episode has added the fault without knowing if it fits, as slow links to idle nodes."""
+        test = self._test
+        if not (test.profile and test.has_rounds and self._has_conditions):
+            return False
+        return row.fault in profiles.CONDITION_KINDS or not {REPEAT, NO_WAIT}.isdisjoint(row.asked.split(":")[1:])
 
     # -- the check
 
@@ -204,7 +216,9 @@ class Requests:
         if is_replaced_by_mix and profiles.MIX not in named:
             attempted[profiles.MIX] = Request(PROFILE, profiles.MIX, count=1, evidence=f"random faults, not {own_name}")
         # `points` names a group of profiles, and any of them satisfies it.
-        if own_name in profiles.POINT_PROFILES and profiles.POINTS in named:
+        has_only_conditions = own_name == profiles.ACTIONS and isinstance(own, Request) and not self._observations.hits
+        is_of_group = own_name in profiles.POINT_PROFILES and not (has_only_conditions and self._has_conditions)
+        if is_of_group and profiles.POINTS in named:
             attempted[profiles.POINTS] = own
 
         situation = find_situation(self._test)
@@ -242,9 +256,9 @@ class Requests:
         return Request(PROFILE, name, count=1, evidence=f"{count} {unit}")
 
     def _has_disturbed_action(self) -> bool:
-        """Return whether the run had both an operator's action and another fault."""
+        """Return whether the run had an operator's action. In a revision without conditions, it needs a fault too."""
         names = {fault.name for fault in self._counted}
-        return len(names) > 1 and not names.isdisjoint(find_situation(self._test).actions)
+        return (len(names) > 1 or self._has_conditions) and not names.isdisjoint(find_situation(self._test).actions)
 
     def _list_layers(self) -> Iterator[Request | Gap]:
         observations = self._observations

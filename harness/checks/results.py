@@ -13,7 +13,7 @@ from splitbrain.harness.checks.coverage import (
     ErrorShare,
 )
 from splitbrain.harness.checks.doubts import apply_doubts
-from splitbrain.harness.checks.exercised import FAULT, PointRow, Request, derive_request, sum_point_rows
+from splitbrain.harness.checks.exercised import FAULT, PairRow, PointRow, Request, derive_request, sum_point_rows
 from splitbrain.harness.checks.findings import merge_audits
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.node_exits import ExitRow
@@ -78,6 +78,7 @@ class Results(msgspec.Struct, frozen=True):
     - `preloaded` counts the keys that were written before the first fault.
     - `warning_details` has each kind of warning with its parts, where `warnings` has one text for each topic.
     - `untried` says what an invalid run has not checked because of its failures.
+    - `conditions` has each action under each condition, if the run sweeps them.
     """
 
     verdict: Verdict
@@ -127,6 +128,7 @@ class Results(msgspec.Struct, frozen=True):
     untried: Sequence[str] | UnsetType = UNSET
     warning_details: Sequence[WarningRow] = ()
     lists_wrong_clocks: bool = False
+    conditions: Sequence[PairRow] | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -139,6 +141,7 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
     gaps: Sequence[Gap] = ()
     retries: Sequence[Request | Gap] = ()
     """The requests to retry crash points that have failed before."""
+    conditions: Sequence[PairRow] = ()
     failovers: int | None = None
     expects_failover: bool = False
 
@@ -190,6 +193,7 @@ def build_results(test: Test, clusters: Sequence[Judgement], coverage: Coverage,
         profile=last.profile or UNSET,
         layers=list_layers(test),
         points=UNSET if points is None else points,
+        conditions=coverage.conditions or UNSET,
         preloaded=UNSET if observations.preloaded is None else len(observations.preloaded.keys),
         failovers=UNSET if coverage.failovers is None else coverage.failovers,
         expects_failover=coverage.expects_failover,

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Protocol
 
 import msgspec
 
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, RUN_ENDS, ClockError
 from splitbrain.harness.cluster.nodes import LiveNodes
+from splitbrain.harness.cluster.repetition import Call, Calls, Repetition
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.systems.faults import SkipFault, list_custom_faults, may_skew_clocks
+from splitbrain.harness.systems.faults import SkipFault, has_stop, list_custom_faults, may_skew_clocks
 
 _RETRY_S = 0.5
 _POLL_S = 0.02
@@ -55,7 +58,12 @@ class CustomFaults:
         self._environment = cluster.environment
         self._crashing = {name for name, fault in list_custom_faults(cluster.system).items() if fault.may_crash is True}
         self._skewing = {name for name, fault in list_custom_faults(cluster.system).items() if may_skew_clocks(fault)}
+        self._with_stop = {name for name, fault in list_custom_faults(cluster.system).items() if has_stop(fault)}
         self._holds: dict[Node, _Hold] = {}
+        self._hold_counts = Counter[str]()
+        self._repetitions: dict[str, Repetition] = {}
+        self._worked: set[str] = set()
+        self._refusals: dict[str, set[Node]] = {}
         self._pending: dict[tuple[str, Node], _Pending] = {}
         self._failed_calls: set[tuple[str, Node]] = set()
         self._deadline_ns: int | None = None
@@ -83,7 +91,46 @@ class CustomFaults:
             await self._end(name, node)
         else:
             self._failed_calls.discard((name, node))
+            self._worked.add(name)
         return result
+
+    async def try_start(self, name: str, node: Node) -> object:
+        """Do what `start` does where the node may refuse, and return an `EnvironmentFailure` instead of raising it."""
+        try:
+            result = await self.start(name, node)
+        except EnvironmentFailure as failure:
+            result = failure
+        if isinstance(result, SkipFault | EnvironmentFailure):
+            self._refusals.setdefault(name, set()).add(node)
+        return result
+
+    def repeat(self, name: str, nodes: Sequence[Node]) -> Mapping[Node, Calls]:
+        """Begin to call the fault at these nodes in turn, until `stop` is called. Return the counts, which grow."""
+        repetition = self._repetitions[name] = Repetition(self._cluster, nodes, partial(self._call_once, name))
+        self._environment.spawn(repetition.run())
+        return repetition.calls
+
+    async def _call_once(self, name: str, node: Node) -> Call:
+        """Start the fault at the node, and stop it."""
+        earlier_holds = self._hold_counts[name]
+        result = await self.try_start(name, node)
+        pending = self._pending.get((name, node))
+        if pending is not None:
+            pending.is_stopping = True
+            await self._stop_with_retries(name, node, pending)
+        # A fault with a `stop` may have taken the node out of service, and the node may need time to come back.
+        has_disrupted = name in self._with_stop and not isinstance(result, SkipFault | EnvironmentFailure)
+        has_held_node = self._hold_counts[name] > earlier_holds
+        return Call(result, is_stopped=(name, node) not in self._pending, has_disrupted=has_disrupted or has_held_node)
+
+    def _is_repeating(self, name: str) -> bool:
+        return name in self._repetitions and self._repetitions[name].is_running
+
+    def take_refusals(self) -> dict[str, list[Node]]:
+        """Return the nodes that have refused `try_start`, for each fault that has never worked, and forget them."""
+        refusals = {name: sorted(nodes) for name, nodes in self._refusals.items() if name not in self._worked}
+        self._refusals.clear()
+        return refusals
 
     def take_failed_calls(self) -> list[tuple[str, Node]]:
         """Return each fault and node at which `start` has failed and not worked since, and forget them."""
@@ -93,7 +140,9 @@ class CustomFaults:
 
     def stop(self, name: str, node: Node) -> None:
         """Begin to stop the fault at the node, if it was started there. Returns immediately."""
-        if (pending := self._pending.get((name, node))) is not None and not pending.is_stopping:
+        if self._is_repeating(name):
+            self._repetitions[name].end()  # it stops its last call itself
+        elif (pending := self._pending.get((name, node))) is not None and not pending.is_stopping:
             pending.is_stopping = True
             self._environment.spawn(self._stop_with_retries(name, node, pending))
 
@@ -102,6 +151,8 @@ class CustomFaults:
 
     def find_unfinished_stop(self, name: str) -> str | None:
         """Describe a `stop` that is still under way, or return None. Raises `EnvironmentFailure` if one has failed."""
+        if self._is_repeating(name):
+            return "its last call has not been stopped"
         entries = {node: pending for (fault, node), pending in self._pending.items() if fault == name}
         if stopping := [node for node, pending in entries.items() if pending.is_stopping]:
             return f"`stop` has not succeeded at {', '.join(stopping)}"
@@ -112,9 +163,11 @@ class CustomFaults:
     async def finish(self, limit_s: float) -> Mapping[str, str]:
         """Stop all faults and refuse new ones, retrying for up to `limit_s`. Return the error of each that remains."""
         self._deadline_ns = self._environment.now_ns() + int(limit_s * 1e9)
+        for repetition in self._repetitions.values():
+            repetition.end()
         for name, node in list(self._pending):
             self.stop(name, node)
-        while any(pending.is_stopping for pending in self._pending.values()):  # each call has its own timeout
+        while self._is_busy:  # each call has its own timeout
             await self._environment.sleep(_POLL_S)
         return {name: str(pending.error) for (name, _), pending in self._pending.items()}
 
@@ -123,8 +176,13 @@ class CustomFaults:
         self._deadline_ns = None
 
     @property
+    def _is_busy(self) -> bool:
+        is_stopping = any(pending.is_stopping for pending in self._pending.values())
+        return is_stopping or any(map(self._is_repeating, self._repetitions))
+
+    @property
     def is_any_active(self) -> bool:
-        return bool(self._pending)
+        return bool(self._pending) or self._is_busy
 
     @property
     def held_nodes(self) -> Collection[Node]:
@@ -188,6 +246,7 @@ class CustomFaults:
 
     async def _hold(self, name: str, node: Node) -> _Hold:
         hold = self._holds.setdefault(node, _Hold(name))
+        self._hold_counts[name] += 1
         if name in self._crashing:
             await self._cluster.ledger.excuse(node, (EXITS, LOGS), f"{name} may crash it", until=f"{name} ends")
         return hold

@@ -29,18 +29,28 @@ def find_preload_obstacle(test: Test) -> str | None:
     return None
 
 
-def draw_preload(test: Test, possible: Sequence[str], rotation: int) -> Test:
+def draw_preload(test: Test, possible: Sequence[str], rotation: int, situation: profiles.Situation) -> Test:
     """Return the test of a profile, with a preload if that is due in this `rotation` through the `possible` profiles.
 
-    The profiles take turns, so that even the first rotation has a run with many keys.
+    The profiles take turns, so that even the first rotation has a run with many keys. A run that repeats an
+    adapter's own actions always has them, except in the simulator, where they would take minutes.
     """
     suitable = [name for name in possible if name in profiles.POINT_PROFILES and name != profiles.FIRST_START]
     if test.variation is UNSET or test.variation.profile not in suitable:
         return test
     if test.preload is not UNSET or not test.behaviour.preloads or find_preload_obstacle(test):
         return test
+    if test.environment == "sim":
+        return test
+    if repeats_actions(test, situation):
+        return replace(test, variation=replace(test.variation, preloads=True))
     turn = rotation + suitable.index(test.variation.profile) + 1
     return replace(test, variation=replace(test.variation, preloads=turn % _PERIOD == 0))
+
+
+def repeats_actions(test: Test, situation: profiles.Situation) -> bool:
+    """Return whether the test sweeps the condition that needs many keys."""
+    return test.profile == profiles.ACTIONS and situation.has_conditions and bool(situation.repeatable)
 
 
 def allow_preload_s(key_count: int) -> float:

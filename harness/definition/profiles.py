@@ -39,7 +39,7 @@ PROFILES: Final = {
     REJOIN: "crashes at file operations of a node that rejoins",
     MAJORITY: "crashes at file operations during a change of majority",
     NESTED: "one node is held while another crashes",
-    ACTIONS: "crashes and partitions during an operator's action",
+    ACTIONS: "operators' actions under hard conditions, and crashes during them",
     LOAD: "no faults and a heavy load",
     MIX: "random faults of all kinds",
 }
@@ -52,6 +52,12 @@ MIN_SHORT_TIME_LIMIT_S: Final = 10.0
 HOLDING_FAULTS: Final = ("partition", "pause")
 CRASHING_FAULTS: Final = ("kill", "restart")
 DATA_FAULTS: Final = ("wipe", "damage")
+PACKETS: Final = "packets"
+CLOCK: Final = "clock"
+CONDITION_KINDS: Final = {PACKETS: "delay", CLOCK: "step"}
+"""The built-in faults that serve only as conditions (`explore.conditions`), each with the kind that is used."""
+CLOCK_SHARE: Final = 0.25
+"""The share of runs that have the clock layer for conditions, outside `ELECTIONS` and `ACTIONS`. It slows some down."""
 ACTION_FAULTS: Final = tuple(name for name, fault in FAULTS.items() if fault.is_action)
 
 LOAD_CLIENTS: Final = 20
@@ -84,6 +90,8 @@ class Situation(Struct, frozen=True):
     """The nodes and faults that a run has to work with. `no_points` says why it has no crash points, if it has none.
 
     `custom` names the adapter's own faults, and `unsupported` the built-in actions for which it has no method.
+    The `disruptive` custom faults have a `stop` or may crash a node. The user has given options to the `restricted`
+    faults, for example to limit the skew of clocks.
     """
 
     nodes: Sequence[str]
@@ -94,6 +102,8 @@ class Situation(Struct, frozen=True):
     custom: Sequence[str] = ()
     custom_with_stop: Sequence[str] = ()
     unsupported: Collection[str] = ()
+    disruptive: Collection[str] = ()
+    restricted: Collection[str] = ()
     predates_actions: bool = False
     """Whether the test's revision lacks the profile `ACTIONS`, which would give its seeds other profiles."""
     has_conditions: bool = False
@@ -104,6 +114,16 @@ class Situation(Struct, frozen=True):
         """The possible faults that an operator causes on purpose."""
         built_in = [name for name in ACTION_FAULTS if name not in (*self.custom, *self.unsupported)]
         return self.select(*self.custom, *built_in)
+
+    @property
+    def repeatable(self) -> list[str]:
+        """The possible custom faults that take the options `repeat` and `no-wait`: those without a built-in name."""
+        return [name for name in self.select(*self.custom) if name not in FAULTS]
+
+    def allows_condition(self, fault: str) -> bool:
+        """Return whether a condition may use the fault. Its step would ignore any limit that the user has set."""
+        is_restricted = fault in CONDITION_KINDS and fault in self.restricted
+        return self.has_conditions and fault in self.faults and not is_restricted
 
     @property
     def can_fail_over(self) -> bool:
@@ -173,6 +193,15 @@ def list_episode_faults(profile: str, custom: Collection[str] = ()) -> Sequence[
     if profile == ACTIONS:
         return tuple(dict.fromkeys([*common, "disk", *ACTION_FAULTS, *custom]))
     return (*common, "disk")
+
+
+def list_condition_faults(profile: str, situation: Situation) -> list[str]:
+    """Return the faults that conditions may add to the episodes of a profile."""
+    if profile in (LOAD, MIX, FIRST_START):
+        return []
+    # A disruptive action and the episode's own faults could take the majority or the last copy away together.
+    actions = [name for name in situation.repeatable if name not in situation.disruptive]
+    return [name for name in (*CONDITION_KINDS, *actions) if situation.allows_condition(name)]
 
 
 def list_excluded_faults(names: Collection[str], custom: Collection[str] = ()) -> set[str]:

@@ -267,7 +267,8 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
     @property
     def needs_disk_layer(self) -> bool:
-        return self.profile in profiles.POINT_PROFILES or self.disk_layer_request is not None
+        has_points = self.profile in profiles.POINT_PROFILES and self.environment != "sim"
+        return has_points or self.disk_layer_request is not None
 
     @property
     def tests_first_start(self) -> bool:
@@ -321,9 +322,9 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         layers = select_layers(system, self.clock, self.nemesis)
         if not self.profile:
             return layers
-        wanted = "clock" if self.profile == profiles.MIX else "disk"
-        is_added = wanted in list_unsupported(system, self.clock) and any(spec.name == wanted for spec in self.nemesis)
-        return layers | {wanted} if is_added else layers
+        wanted = {"clock"} if self.profile == profiles.MIX else {"clock", "disk"}
+        used = wanted.intersection(spec.name for spec in self.nemesis)
+        return layers | used.intersection(list_unsupported(system, self.clock))
 
     @property
     def steps(self) -> list[Step]:

@@ -21,6 +21,7 @@ from splitbrain.harness.definition.test import (
 )
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.faults.transfer import TransferFault
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 from splitbrain.harness.nemesis.option import NESTED_EPISODES, Exploration, NemesisSpec
 from splitbrain.harness.systems.base import System
@@ -78,11 +79,27 @@ def _explore(test: Test, exploration: Exploration) -> Test:
     names = [name for name in profiles.list_episode_faults(profile, situation.custom) if name in supported]
     # Only `upgrade` may have no spec, since `mix` does not have it.
     intervals = {UpgradeFault.name: specs[0].interval_s} | {spec.name: spec.interval_s for spec in specs}
-    drawn = replace(drawn, nemesis=tuple(NemesisSpec(name, {}, intervals[name], named=False) for name in names))
+    added = [name for name in _draw_added_faults(test, profile, situation) if name not in names]
+    episode_specs = (NemesisSpec(name, _limit_kind(name), intervals[name], named=False) for name in (*names, *added))
+    drawn = replace(drawn, nemesis=tuple(episode_specs))
     if profile == profiles.NESTED:
         drawn, asked = _add_clients(drawn, asked, exploration.given)
         return _allow_retries(drawn, asked)
-    return draw_preload(replace(drawn, variation=asked), possible, rotation)
+    return draw_preload(replace(drawn, variation=asked), possible, rotation, situation)
+
+
+def _draw_added_faults(test: Test, profile: str, situation: profiles.Situation) -> list[str]:
+    """Return the faults that the episodes of a revision with conditions may have beyond those of their profile."""
+    names = profiles.list_condition_faults(profile, situation)
+    if profile == profiles.ELECTIONS and situation.has_conditions:
+        return [*names, *(name for name in situation.actions if name == TransferFault.name)]
+    if profile == profiles.ACTIONS or Random(f"{test.seed}/clock").random() < profiles.CLOCK_SHARE:
+        return names
+    return [name for name in names if name != profiles.CLOCK]
+
+
+def _limit_kind(fault: str) -> dict[str, str]:
+    return {"kind": profiles.CONDITION_KINDS[fault]} if fault in profiles.CONDITION_KINDS else {}
 
 
 def _shorten(test: Test, asked: Variation) -> tuple[Test, Variation]:
@@ -156,7 +173,9 @@ def require_named(test: Test) -> None:
     requested = profiles.list_requested(test.explore)
     obstacles = {name: profiles.find_obstacle(name, situation) for name in requested}
     for name in test.explore.profiles:
-        reasons = [obstacle for profile, obstacle in obstacles.items() if profiles.is_listed(profile, [name])]
+        # A user who names the group asks for crash points, and not only for the conditions of actions.
+        find_obstacle = profiles.find_crash_obstacle if name == profiles.POINTS else profiles.find_obstacle
+        reasons = [find_obstacle(profile, situation) for profile in requested if profiles.is_listed(profile, [name])]
         if all(reasons):
             raise UsageError(f"--nemesis explore:{name}: not possible: {next(iter(reasons), 'it is also excluded')}")
     possible = [name for name in requested if not obstacles[name] and name != profiles.LOAD]
@@ -189,6 +208,7 @@ def find_situation(test: Test) -> profiles.Situation:
     no_points = "the simulator has no crash points; use --env local or docker" if test.environment == "sim" else None
     has_failover = system.has_failover_with(test.as_requested.settings())
     unsupported = _list_unsupported_actions(system)
+    custom = list_custom_faults(system)
     if UpgradeFault.name not in (*faults, *excluded, *unsupported):
         faults.append(UpgradeFault.name)
     return profiles.Situation(
@@ -197,9 +217,11 @@ def find_situation(test: Test) -> profiles.Situation:
         has_failover,
         faults,
         no_points,
-        custom=list(list_custom_faults(system)),
-        custom_with_stop=[name for name, fault in list_custom_faults(system).items() if has_stop(fault)],
+        custom=list(custom),
+        custom_with_stop=[name for name, fault in custom.items() if has_stop(fault)],
         unsupported=unsupported,
+        disruptive=[name for name, fault in custom.items() if has_stop(fault) or fault.may_crash is True],
+        restricted=[spec.name for spec in specs if spec.named and spec.given],
         predates_actions=not test.behaviour.has_actions,
         has_conditions=test.behaviour.has_conditions,
     )

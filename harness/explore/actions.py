@@ -34,6 +34,13 @@ def name_fault(action: str) -> str:
     return action.partition(":")[0]
 
 
+def format_start(action: str, role: str) -> str:
+    """Return the step that starts the action at the node with this role, if the action can be aimed."""
+    if action in ("transfer", "upgrade"):  # only the fault knows which nodes do not lead, or have the old version
+        return f"start {action}:one"
+    return f"start {action} on {role}"
+
+
 class ActionTurns:
     """The turns of the actions in one run's episodes. A run may be too short for all, so their order is random."""
 

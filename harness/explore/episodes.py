@@ -17,7 +17,8 @@ from msgspec import Struct
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.profiles import CRASHING_FAULTS, HOLDING_FAULTS, Situation
 from splitbrain.harness.environments.points import format_context_pattern, format_exact_pattern
-from splitbrain.harness.explore.actions import is_stop, name_fault
+from splitbrain.harness.explore.actions import format_start, is_stop, name_fault
+from splitbrain.harness.explore.conditions import CLOCK_BACK
 from splitbrain.harness.explore.sweep import ERRORS, KILL, Aim
 from splitbrain.harness.nemesis.scenario import (
     IN_BACKGROUND,
@@ -32,6 +33,10 @@ from splitbrain.harness.nemesis.scenario import (
 )
 
 _ELECTIONS_IN_A_ROW = 3
+_TRANSFERS_IN_A_ROW = 3
+_MUTE = "partition:one-way"
+"""The other nodes no longer hear the node, which still hears them."""
+_DEAF = "partition:deaf-leader"
 _STALE_LEADER_SHARE = 0.75
 """How often the stale node is the former leader. It has missed an election too, and may have uncommitted entries."""
 
@@ -97,16 +102,56 @@ class Episodes(Struct, frozen=True):
         """Depose several leaders. Without a known leader, try each node, for widely varying times."""
         steps = [self._wait(0.5)]
         roles = self._list_roles()
-        # Partitions are listed twice, since only a node that keeps running can still act as the leader.
-        faults = self.situation.select("partition", *HOLDING_FAULTS, "kill")
+        ways = self._list_ways_to_depose()
+        leader = "leader"
+        last_steps = []
         for number in range(_ELECTIONS_IN_A_ROW):
-            fault = self.random.choice(faults)
-            if self.situation.has_leader:
-                leader = "leader" if number == 0 else "source"
-                steps += [f"start {fault} on {leader}", str(WaitForLeader(self.patience_s)), self._wait(0.1, 0.5, 1.5)]
+            way = self.random.choice(ways)
+            if way in (_DEAF, "transfer"):  # afterwards, no role names the leader
+                last_steps += self._disturb_current_leader(way)
+            elif self.situation.has_leader and self.situation.can_fail_over:
+                steps += self._replace_leader(way, leader)
+                leader = "source"
             else:
-                steps += [f"start {fault} on {roles[number]}", self._wait_for_update(), self._wait(0.5, 2, 5, 12)]
-            steps += [f"stop {fault}", self._wait(0.1, 0.5, 1.5)]
+                steps += self._take_away(way, roles[number])
+        return [*steps, *last_steps]
+
+    def _list_ways_to_depose(self) -> list[str]:
+        situation = self.situation
+        # Partitions are listed twice, since only a node that keeps running can still act as the leader.
+        ways = situation.select("partition", *HOLDING_FAULTS, "kill")
+        if not situation.has_conditions:
+            return ways
+        # The next ways leave requests in flight at a leader that does not know that it has been deposed.
+        can_cut = "partition" in situation.faults
+        if can_cut:
+            ways.append(_MUTE)
+        if can_cut and situation.has_leader:
+            ways.append(_DEAF)
+        if can_cut and situation.allows_condition(CLOCK_BACK.fault):
+            ways.append(CLOCK_BACK.item)
+        return [*ways, *situation.select("transfer")] if situation.has_leader else ways
+
+    def _replace_leader(self, way: str, leader: str) -> list[str]:
+        starts, stops = _split_way(way, leader)
+        waits = [str(WaitForLeader(self.patience_s)), self._wait(0.1, 0.5, 1.5)]
+        if way == CLOCK_BACK.item:  # the old leader's lease shows only once the new leader has taken an update
+            waits.insert(1, self._wait_for_update())
+        return [*starts, *waits, *stops, self._wait(0.1, 0.5, 1.5)]
+
+    def _take_away(self, way: str, role: str) -> list[str]:
+        starts, stops = _split_way(way, role)
+        # A node that is not heard may keep a correct cluster from serving.
+        waits = [] if way == _MUTE else [self._wait_for_update()]
+        return [*starts, *waits, self._wait(0.5, 2, 5, 12), *stops, self._wait(0.1, 0.5, 1.5)]
+
+    def _disturb_current_leader(self, way: str) -> list[str]:
+        """Return steps that wait for no new leader. Followers that still hear a deaf leader need not elect one."""
+        if way == _DEAF:
+            return [f"start {way}", self._wait(0.5, 1.5, 3), "stop partition", self._wait(0.1, 0.5)]
+        steps = []
+        for _ in range(_TRANSFERS_IN_A_ROW):
+            steps += ["start transfer:one", "stop transfer", self._wait(0.01, 0.05, 0.3)]
         return steps
 
     def _lose_power(self) -> list[str]:
@@ -334,9 +379,7 @@ class Episodes(Struct, frozen=True):
         return self.random.choice(self._list_roles()[:2])
 
     def _start_action(self, action: str, role: str) -> str:
-        if action in ("transfer", "upgrade"):  # only the fault knows which nodes do not lead, or have the old version
-            return f"start {action}:one {IN_BACKGROUND}"
-        return f"start {action} on {role} {IN_BACKGROUND}"
+        return f"{format_start(action, role)} {IN_BACKGROUND}"
 
     def _end_workload(self) -> list[str]:
         """Let the last update be a delete, since maintenance may then discard the newest record of all."""
@@ -379,12 +422,20 @@ class Episodes(Struct, frozen=True):
         return str(Wait(self.random.choice(seconds)))
 
     def _wait_for_update(self) -> str:
-        return str(WaitForUpdate(self.patience_s))
+        """Return the wait for an update while a minority is absent, or a pause if no update can come then."""
+        return str(WaitForUpdate(self.patience_s) if self.situation.can_fail_over else Wait(1))
 
     def _list_roles(self) -> list[str]:
         """Return a role for each node, beginning with the leader if there is one."""
         nodes = self.situation.nodes
         return list_single_roles(len(nodes)) if self.situation.has_leader else self.random.sample(nodes, len(nodes))
+
+
+def _split_way(way: str, role: str) -> tuple[list[str], list[str]]:
+    """Return the steps that take a node away in this way, and the steps that bring the node back."""
+    # The clock is set back only after the cut, or the node would renew its lease by the new time.
+    items = ["partition", way] if way == CLOCK_BACK.item else [way]
+    return [f"start {item} on {role}" for item in items], [f"stop {item.partition(':')[0]}" for item in items]
 
 
 def _split_minority(informed: str, others: Sequence[str]) -> tuple[list[str], list[str]]:

@@ -42,13 +42,14 @@ def merge_sweeps(store: Path, sweeps: Mapping[str, Sweep]) -> None:
 
 
 class Memory:
-    """The file of one sweep."""
+    """The file of one sweep. A simulated run must follow from its seed, so its sweep `is_kept` in no file."""
 
-    def __init__(self, store: Path, name: str, warn: Callable[[str, str], None]) -> None:
+    def __init__(self, store: Path, name: str, warn: Callable[[str, str], None], is_kept: bool = True) -> None:
+        self.is_kept = is_kept
         self._path = store / DIRECTORY / f"{name}.json"
         self._warn = warn
         self._sweep = Sweep()
-        self._is_usable = True
+        self._is_usable = is_kept
 
     @contextmanager
     def open(self) -> Iterator[Sweep]:
@@ -73,9 +74,9 @@ class Memory:
 
     def _load(self, stack: ExitStack) -> None:
         """Lock the directory of the sweeps until the stack is closed, and read the file if it exists."""
-        import fcntl  # only real nodes have points, and they need Linux
-
         if self._is_usable:
+            import fcntl  # only real nodes keep a sweep, and they need Linux
+
             self._path.parent.mkdir(parents=True, exist_ok=True)
             directory = os.open(self._path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
             stack.callback(os.close, directory)

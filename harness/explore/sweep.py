@@ -23,6 +23,8 @@ from msgspec.structs import replace
 from splitbrain.harness.definition.profiles import ACTIONS, RECOVERY, SERVICE
 from splitbrain.harness.environments.points import ContextsByPoint, format_exact_pattern
 from splitbrain.harness.explore.contexts import Context, Contexts, PointName
+from splitbrain.harness.explore.failover import Failovers
+from splitbrain.harness.explore.pairs import Pairs
 from splitbrain.harness.safety.untrusted import Count, Integer
 
 Crash = Literal[
@@ -146,6 +148,8 @@ class Aim(Struct, frozen=True):
     """The contexts that were tried more often than others of their point."""
     action: str | None = None
     """The operator's action that is to lead to the point; see `explore.actions`."""
+    condition: str | None = None
+    """In a retry, the condition of the episode that failed; see `explore.conditions`."""
 
     def matches(self, point: str) -> bool:
         return point not in self.skipped and re.search(self.pattern, point) is not None
@@ -173,13 +177,19 @@ class FailedPoint(Struct, frozen=True):
     action: PointName | None = None
     has_many_keys: bool = False
     rules: tuple[str, ...] = ()
+    condition: PointName | None = None
 
     def __str__(self) -> str:
         return f"{self.crash} at `{self.point}` in {name_sweep(self.profile, self.action)}"
 
+    def is_repeated_by(self, crash: FailedPoint) -> bool:
+        """Return whether a crash at the same point is a retry. Another call or another condition proves nothing."""
+        return self.context in (None, crash.context) and self.condition == crash.condition
+
     @property
     def aim(self) -> Aim:
         aim = Aim(self.crash, format_exact_pattern(self.point), (), self.draw, context=self.context)
+        aim = replace(aim, condition=self.condition)
         return replace(aim, first=self.first, first_context=self.first_context, action=self.action)
 
 
@@ -201,6 +211,8 @@ class Sweep(Struct):
     - `absent`: the points for which each activity has waited in vain.
     - `learned`: the activities that have served undisturbed to reveal their rare points (`Aim.learns_points`).
     - `without_point`: the rules that were broken without a crash point, and how many runs ago.
+    - `pairs`: the actions that were called under conditions.
+    - `failovers`: whether the system serves while a minority is absent.
     """
 
     format: Literal[1] = 1
@@ -212,6 +224,8 @@ class Sweep(Struct):
     learned: list[str] = field(default_factory=list, name="surveyed")
     contexts: Contexts = field(default_factory=Contexts)
     without_point: dict[str, Count] = {}
+    pairs: Pairs = field(default_factory=Pairs)
+    failovers: Failovers = field(default_factory=Failovers)
 
     def choose(self, profile: str, activity: str, crashes: Sequence[Crash], random: Random) -> Aim:
         """Return the aim with the lowest cost among the reachable points, of which untried ones come first.
@@ -398,7 +412,7 @@ class Sweep(Struct):
         others = [other for other in self.failures if str(other) != str(crash)]
         if has_failed:
             self.failures = [*others, crash]
-        elif earlier is not None and earlier.context in (None, crash.context):  # another call proves nothing
+        elif earlier is not None and earlier.is_repeated_by(crash):
             passed = replace(earlier, passes=earlier.passes + 1)
             is_forgotten = passed.passes >= _PASSES_TO_FORGET[crash.crash]
             self.failures = others if is_forgotten else [*others, passed]
@@ -431,6 +445,8 @@ class Sweep(Struct):
         self.absent |= other.absent
         self.without_point |= other.without_point
         self.contexts.merge(other.contexts)
+        self.pairs.merge(other.pairs)
+        self.failovers.merge(other.failovers)
         self.learned = sorted({*self.learned, *other.learned})
         self.note_seen(other.seen)
         for failure in other.failures:

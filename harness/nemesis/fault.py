@@ -66,6 +66,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """The kinds that need another capability instead of `capability`."""
     choices: ClassVar[Mapping[str, Mapping[str, int]]] = {}
     """The options of each choice, with the weights for picking one at random if the user specifies none."""
+    flags: ClassVar[Mapping[str, str]] = {}
+    """The words that the user may add, such as `repeat`, by the key that each sets. They are never drawn at random."""
     follower_choices: ClassVar[Mapping[str, str]] = {}
     """The options that make followers fall behind while they can still answer clients."""
     parameters: ClassVar[Mapping[str, Parameter]] = {}
@@ -139,7 +141,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
                 allowed.append(SOURCE)
             if request.get(choice) not in allowed:
                 return f"{choice} must be one of {', '.join(options)}"
-        known = {"draw", *TRIGGERS, NODES, *cls.choices, *cls.parameters, *cls.text_parameters}
+        known = {"draw", *TRIGGERS, NODES, *cls.choices, *cls.flags, *cls.parameters, *cls.text_parameters}
         if unknown := [name for name in request if name not in known]:
             return f"unknown parameter {short(unknown[0])}"
         try:
@@ -193,6 +195,11 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     @classmethod
     def needs_own_disk(cls, request: Mapping[str, object]) -> bool:
         """Return whether the requested fault may fill a disk, so that each node needs a separate one."""
+        return False
+
+    @property
+    def skips_readiness(self) -> bool:
+        """Whether this request hits its nodes as soon as they run, although the fault `needs_ready_nodes` otherwise."""
         return False
 
     @property

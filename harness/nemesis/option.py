@@ -285,8 +285,9 @@ def _parse_option(fault: type[Fault], word: str) -> tuple[str, str | float]:
     """Parse one option, `WORD` or `NAME=NUMBER`. Return the name of its choice or parameter, and its value."""
     name, separator, text = word.partition("=")
     if not separator:
-        choices = (choice for choice, options in fault.choices.items() if word in options)
-        choice = fault.aim() if word == SOURCE else next(choices, None)
+        keys = [choice for choice, options in fault.choices.items() if word in options]
+        keys += [key for key, flag in fault.flags.items() if word == flag]
+        choice = fault.aim() if word == SOURCE else next(iter(keys), None)
         if choice is None:
             raise ValueError(f"unknown option {word}; {_format_usage(fault)}")
         return choice, word
@@ -333,6 +334,7 @@ def _format_usage(fault: type[Fault]) -> str:
     numbers = [f"{name}={parameter.example}" for name, parameter in fault.parameters.items()]
     texts = [f"{name}={example}" for name, example in fault.text_parameters.items()]
     trigger = [] if fault.is_triggered else [f"{ON}=/LOG PATTERN/", f"{AT}=/POINT PATTERN/"]
+    words += fault.flags.values()
     return f"{fault.name} takes {', '.join([*words, *numbers, *texts, *trigger, 'interval=SECONDS'])}"
 
 

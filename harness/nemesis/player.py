@@ -16,8 +16,9 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.points import ContextsByPoint, Point, PointWatch, format_choice_pattern
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.background import BackgroundAction
+from splitbrain.harness.nemesis.delays import Delay, StepDelays
 from splitbrain.harness.nemesis.fault import AT, NODES, ON
-from splitbrain.harness.nemesis.history import Begun, Continued, Skipped
+from splitbrain.harness.nemesis.history import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.lost_nodes import LostNodes
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.random_schedule import MAX_EXTENSION_S, random_request
@@ -34,6 +35,7 @@ from splitbrain.harness.nemesis.scenario import (
     WaitForLog,
     WaitForPoint,
     WaitForUpdate,
+    WaitUntilReady,
 )
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.substitution import format_contexts
@@ -60,6 +62,10 @@ class _StepFailedError(Exception):
     """A step could not be carried out; the message says why."""
 
 
+class _TimeoutError(_StepFailedError):
+    """A step has waited for the cluster for as long as it may, although no node has exited."""
+
+
 class Script(Struct, frozen=True):
     """The steps of a round. If `is_watched`, the first one's watch has begun.
 
@@ -67,7 +73,8 @@ class Script(Struct, frozen=True):
     `is_episode`, a wait for an update is prompt, and under a fault it ends once a node has exited by itself. Other
     scenarios must keep their timing in the simulator.
 
-    `substitutes` has, by the index of a wait, the contexts that it accepts in place of its own.
+    `substitutes` has, by the index of a wait, the contexts that it accepts in place of its own. `condition` names the
+    condition of an episode. The faults `without_proof` serve only as conditions, and are not prolonged for evidence.
     """
 
     steps: Sequence[Step]
@@ -76,6 +83,8 @@ class Script(Struct, frozen=True):
     is_episode: bool = False
     skipped_contexts: ContextsByPoint = {}
     substitutes: Mapping[int, Sequence[str]] = {}
+    condition: str | None = None
+    without_proof: Collection[str] = ()
 
     def build_watch(self, index: int, nodes: tuple[Node, ...]) -> PointWatch:
         """Return the watch of the step at this index, on these nodes."""
@@ -114,6 +123,12 @@ class Played(Struct):
     """How many steps were carried out."""
     reached: dict[int, Point] = {}
     """The point at which each wait for one has ended, by the index of its step."""
+    has_timed_out: bool = False
+    """Whether the `problem` is that a wait for an update or for a leader has taken all of its time."""
+    condition: str | None = None
+    delays: list[Delay] = []
+    without_evidence: set[str] = set()
+    """The faults that were stopped without any evidence of them."""
 
 
 class Updates(Struct, frozen=True):
@@ -159,6 +174,8 @@ class ScenarioPlayer:
         self._roles: dict[str, tuple[Node, ...]] = {}
         self._active: list[str] = []
         self._played = Played()
+        self._delays = StepDelays(self._environment.now_ns)
+        self._without_proof: Collection[str] = ()
         self._begun = Begun()
         self._background: BackgroundAction | None = None
         self._has_last_delete: Callable[[], bool] | None = None
@@ -179,24 +196,30 @@ class ScenarioPlayer:
         If a step fails, the later ones are skipped.
         """
         self._roles = dict(roles)
-        self._played = Played(list(script.steps))
+        self._played = Played(list(script.steps), condition=script.condition)
+        self._delays = StepDelays(self._environment.now_ns)
+        self._without_proof = script.without_proof
         trigger = None
         previous_began_ns = self._environment.now_ns()
         for index in range(len(script.steps)):
             if self._is_cancelled():
                 break
             began_ns = self._environment.now_ns()
+            self._delays.begin_step(index + 1)
             try:
                 trigger = await self._execute(script, index, trigger, previous_began_ns)
             except _StepFailedError as error:
                 self._played.problem = f"step {index + 1}: {error}"
+                self._played.has_timed_out = isinstance(error, _TimeoutError)
                 if script.is_episode and self._background is not None and not self._played.reached:
                     del self._played.steps[index + 1 :]  # a replay must not crash at a point that this round never had
                 break
             previous_began_ns = began_ns
             self._played.completed = index + 1
         await self._points.end()
+        self._delays.begin_step(None)
         await self._stop_remaining()
+        self._played.delays = self._delays.delays
         self._nemesis.idle_since_ns = None
         return self._played
 
@@ -234,6 +257,8 @@ class ScenarioPlayer:
                 return await self._wait_for_log(step, since_ns)
             case WaitForPoint():
                 return await self._wait_for_point(step, script, index)
+            case WaitUntilReady(seconds, roles):
+                await self._wait_until_ready(self._find_nodes(roles), seconds)
             case WaitForLeader(seconds):
                 await self._wait_for_leader(seconds)
             case WaitForUpdate(seconds):
@@ -287,7 +312,7 @@ class ScenarioPlayer:
         poll_s = _PROMPT_POLL_S if is_episode and not self._active else _POLL_S
         while not await self._wait_until(has_update, min(step_s, remaining_s), poll_s):
             if (remaining_s := remaining_s - step_s) <= 0:
-                raise _StepFailedError(f"no update succeeded within {seconds:g} s")
+                raise _TimeoutError(f"no update succeeded within {seconds:g} s")
             await _require_hope(exits, "no update succeeded")
             expected = [*filterfalse(cluster.ledger.is_down, self._environment.nodes)]
             if needs_all and (lost := await cluster.list_lost(expected)):
@@ -383,6 +408,17 @@ class ScenarioPlayer:
         has_leader = self._cluster.system.has_leader
         return all(node in statuses and (statuses[node].leader or not has_leader) for node in nodes)
 
+    async def _wait_until_ready(self, nodes: Sequence[Node], seconds: float) -> None:
+        deadline_ns = self._deadline_ns(seconds)
+        problem = f"{', '.join(nodes)} did not become ready"
+        while not await self._have_started(nodes, is_first_start=False):
+            if not await self._pause_before(deadline_ns):
+                if self._is_cancelled():
+                    return
+                raise _StepFailedError(f"{problem} within {seconds:g} s")
+        if lost := await self._cluster.list_lost(nodes):
+            raise _StepFailedError(f"{problem}, and {', '.join(lost)} has exited")
+
     async def _wait_for_leader(self, seconds: float) -> None:
         """Wait until a node has begun to lead that the last fault has spared. Earlier leaders may still claim to."""
         others = [node for node in self._environment.nodes if node not in self._roles[PREVIOUS]]
@@ -400,7 +436,7 @@ class ScenarioPlayer:
                 return
             await _require_hope(exits, "no other node became the leader")
             if not await self._pause_before(deadline_ns) and not self._is_cancelled():
-                raise _StepFailedError(f"no other node became the leader within {seconds:g} s")
+                raise _TimeoutError(f"no other node became the leader within {seconds:g} s")
 
     async def _start(self, fault: RecurringFault, roles: Roles, trigger: Trigger | None, is_episode: bool) -> None:
         name = fault.fault.name
@@ -413,7 +449,7 @@ class ScenarioPlayer:
                 await self._cluster.crash_gate.close(name)
 
         async def attempt() -> object:
-            return (await self._nemesis.start(name, request, trigger=trigger)).value
+            return (await self._nemesis.start(name, request, trigger=trigger, note_wait=self._delays.note_wait)).value
 
         outcome = await self._repeat_while_skipped(attempt, fault, roles, is_episode)
         if isinstance(outcome, Skipped):
@@ -445,7 +481,9 @@ class ScenarioPlayer:
         while True:
             outcome = await attempt()
             if not isinstance(outcome, Skipped):
+                self._delays.end_wait(outcome.applied_ns if isinstance(outcome, Begun) else None)
                 return outcome
+            self._delays.note_wait(outcome.reason)
             losses = [await target.explain_futility() for target in targets]
             if any(losses) or not await self._pause_before(deadline_ns):
                 return outcome
@@ -455,10 +493,14 @@ class ScenarioPlayer:
         self._active.remove(name)
         deadline_ns = self._deadline_ns(MAX_EXTENSION_S)
         exits = self.watch_exits(self._environment.nodes)
-        while _awaits_evidence((await self._nemesis.stop(name, only_if_proved=True)).value):
-            if await exits.explain_futility() or not await self._pause_before(deadline_ns):
-                await self._nemesis.stop(name)
-                break
+        outcome = (await self._nemesis.stop(name, only_if_proved=name not in self._without_proof)).value
+        while _awaits_evidence(outcome):
+            self._delays.note_wait(f"there is no evidence of {name} yet")
+            is_last = bool(await exits.explain_futility()) or not await self._pause_before(deadline_ns)
+            outcome = (await self._nemesis.stop(name, only_if_proved=not is_last)).value
+        self._delays.end_wait()
+        if isinstance(outcome, Ended) and not outcome.evidence:
+            self._played.without_evidence.add(name)
         self._cluster.crash_gate.open(name)
 
     # -- an action in the background. Every part of it has a timeout, so the waits for it need none.
@@ -471,7 +513,8 @@ class ScenarioPlayer:
         request = self._build_request(fault, roles)
 
         async def carry_out(action: BackgroundAction) -> None:
-            action.completion = await self._nemesis.start(name, request, background=action)
+            note_wait = self._delays.note_wait
+            action.completion = await self._nemesis.start(name, request, background=action, note_wait=note_wait)
 
         async def attempt() -> object:
             await self._points.end()  # the watch of an earlier attempt

@@ -24,7 +24,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import UNRESERVED_FAULTS, fault_type
 from splitbrain.harness.nemesis.fault import AT, ON, find_target, find_trigger_problem, has_trigger
-from splitbrain.harness.nemesis.faults.custom import CustomFault
+from splitbrain.harness.nemesis.faults.custom import NO_WAIT, REPEAT, CustomFault
 from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_fault, parse_single_fault
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.nemesis.units import format_number, time_ms
@@ -53,8 +53,8 @@ _UNUSED_INTERVAL_S = 10.0
 _FORMS = (
     "`wait 2s`, `start FAULT [on ROLE] [in the background]`, `[begin to] stop FAULT`, "
     "`end workload [after a delete]`, `next round`, or `wait up to 10s for` followed by "
-    "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/ [in context /PATTERN/]`, `a new leader`, "
-    "`an update` or `the first update`"
+    "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/ [in context /PATTERN/]`, `ROLE to be ready`, "
+    "`a new leader`, `an update` or `the first update`"
 )
 
 
@@ -96,6 +96,16 @@ class WaitForPoint(Struct, frozen=True):
         if self.context is not None:
             wait += f" in context /{self.context}/"
         return f"{wait} while starting" if self.while_starting else wait
+
+
+class WaitUntilReady(Struct, frozen=True):
+    """A step that waits until all of the nodes report their status, and know a leader if the system has one."""
+
+    seconds: float
+    roles: Roles
+
+    def __str__(self) -> str:
+        return f"wait up to {_format_duration(self.seconds)} for {', '.join(self.roles)} to be ready"
 
 
 class WaitForLeader(Struct, frozen=True):
@@ -175,7 +185,7 @@ class NextRound(Struct, frozen=True):
 
 NEXT_ROUND: Final = "next round"
 
-_AnyWait = Wait | WaitForLog | WaitForPoint | WaitForLeader | WaitForUpdate
+_AnyWait = Wait | WaitForLog | WaitForPoint | WaitUntilReady | WaitForLeader | WaitForUpdate
 Step = _AnyWait | Start | BeginToStop | Stop | EndWorkload | NextRound
 
 
@@ -202,6 +212,17 @@ def find_first_start(steps: Sequence[Step]) -> WaitForPoint | None:
 
 def awaits_first_update(steps: Sequence[Step]) -> bool:
     return bool(steps) and isinstance(steps[0], WaitForUpdate) and steps[0].is_first
+
+
+def drop_fault(steps: Sequence[Step], name: str) -> list[Step]:
+    """Return the steps without those that start or stop this fault."""
+    return [step for step in steps if _name_fault(step) != name]
+
+
+def _name_fault(step: Step) -> str | None:
+    if isinstance(step, Start):
+        return step.spec.name
+    return step.fault if isinstance(step, Stop | BeginToStop) else None
 
 
 def _format_duration(seconds: float) -> str:
@@ -272,6 +293,8 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +([^/]+?) +to +reach +/(.*)/( +while +starting)?", text):
         pattern, context = _split_point_patterns(match[3])
         return WaitForPoint(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), pattern, bool(match[4]), context)
+    if match := re.fullmatch(r"wait +up +to +(\S+) +for +([^/]+?) +to +be +ready", text):
+        return _parse_wait_until_ready(match[1], _split_roles(match[2]))
     # For example `wait up to 5s for a new leader`, `... for an update` or `... for the first update`.
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +(?:(a +new +leader)|(?:an|(the +first)) +update)", text):
         seconds = _DURATION.parse(match[1]) / 1000
@@ -287,6 +310,12 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
     if match := re.fullmatch(r"(begin +to +)?stop +([^\s:]+)", text):
         return BeginToStop(match[2]) if match[1] else Stop(match[2])
     raise ValueError(f"write {_FORMS}")
+
+
+def _parse_wait_until_ready(duration: str, roles: Roles) -> WaitUntilReady:
+    if ANY_NODE in roles:
+        raise ValueError(f"the step waits for each of its nodes; name them, or write `{ALL_NODES}`")
+    return WaitUntilReady(_DURATION.parse(duration) / 1000, roles)
 
 
 def _split_point_patterns(text: str) -> tuple[str, str | None]:
@@ -333,6 +362,8 @@ def _move_to_background(start: Start, custom: Collection[str] | None) -> Start:
     if start.spec.lasting or not fault_type(start.spec.name, may_be_custom).is_action:
         actions = "membership, transfer, upgrade, shutdown and the adapter's own faults"
         raise ValueError(f"only {actions} can start {IN_BACKGROUND}, and not as lasting faults")
+    if {REPEAT, NO_WAIT}.intersection(start.spec.given.values()):
+        raise ValueError(f"with {REPEAT} or {NO_WAIT}, leave out `{IN_BACKGROUND}`; {REPEAT} lets the next steps begin")
     return Start(start.spec, start.roles, in_background=True)
 
 
@@ -397,7 +428,7 @@ def _require_valid_order(earlier: Sequence[Step], step: Step) -> None:
     if isinstance(step, WaitForUpdate | EndWorkload) and any(isinstance(other, EndWorkload) for other in earlier):
         raise ValueError("an earlier step has ended the workload for this round")
     if find_first_start(earlier) and (
-        isinstance(step, WaitForLeader | WaitForUpdate | EndWorkload) or _is_lasting(step)
+        isinstance(step, WaitUntilReady | WaitForLeader | WaitForUpdate | EndWorkload) or _is_lasting(step)
     ):
         raise ValueError("in the first start, there is no cluster yet")
     if isinstance(step, NextRound) and not earlier:
@@ -413,7 +444,7 @@ def _require_more_rounds(earlier: Sequence[Step], later: Sequence[str]) -> None:
 
 
 def _list_roles(step: Step) -> Roles:
-    return step.roles if isinstance(step, Start | WaitForLog | WaitForPoint) else ()
+    return step.roles if isinstance(step, Start | WaitForLog | WaitForPoint | WaitUntilReady) else ()
 
 
 def _is_lasting(step: Step) -> bool:

@@ -16,7 +16,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.background import BackgroundAction
-from splitbrain.harness.nemesis.controller import Announce, FaultController
+from splitbrain.harness.nemesis.controller import Announce, FaultController, NoteWait
 from splitbrain.harness.nemesis.history import (
     ONLY_IF_PROVED,
     OVERTIME,
@@ -79,6 +79,7 @@ class Nemesis:
         resolved: Mapping[str, object] | None = None,
         trigger: Trigger | None = None,
         background: BackgroundAction | None = None,
+        note_wait: NoteWait = lambda reason: None,
     ) -> Completion:
         """Start a fault. Repeat the injection `resolved` if there is one; otherwise resolve the request `asked`.
 
@@ -86,13 +87,15 @@ class Nemesis:
         """
         kind = fault_type(name, self._custom)
         limit_s = _PENDING_UNDO_TIMEOUT_S if kind.needs_majority else _POLL_S
-        if name in self._pending_undos and (remains := await self.settle(limit_s)):
-            return Completion("info", value=Skipped(asked, remains))
+        if name in self._pending_undos:
+            note_wait(f"the previous {name} has not ended")
+            if remains := await self.settle(limit_s):
+                return Completion("info", value=Skipped(asked, remains))
         fault = kind.from_request(asked)
         recorded = None if resolved is None else kind.decode_injection(resolved)
 
         async def begin(announce: Announce) -> FaultOutcome:
-            outcome = await self._controller.begin(fault, recorded, announce, trigger, background)
+            outcome = await self._controller.begin(fault, recorded, announce, trigger, background, note_wait)
             if isinstance(outcome, Begun) and self.idle_since_ns is not None:
                 outcome = replace(outcome, idle_since_ns=self.idle_since_ns)
             if recorded is not None:

@@ -7,13 +7,14 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from splitbrain.harness.checks.exercised import PointRow, rank_points
+from splitbrain.harness.checks.exercised import PairRow, PointRow, rank_points
 from splitbrain.harness.cluster.ledger import Excuse
 from splitbrain.harness.report.html import Table
 from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaign.coverage import SystemCoverage
+    from splitbrain.harness.checks.observations import Round
     from splitbrain.harness.checks.results import Results
     from splitbrain.harness.stored_runs.run import SavedResults
 
@@ -39,6 +40,26 @@ def describe_coverage(
         hit = sum(row.hit > 0 for row in points)
         facts.append(("crash points", f"{len(points)} seen, {hit} hit, {len(points) - hit} left"))
     return facts + [("warning", short(text, _MAX_WARNING_LENGTH)) for text in list(warnings.values())[:_MAX_WARNINGS]]
+
+
+def describe_conditions(pairs: Sequence[PairRow]) -> list[Fact]:
+    """Return how many pairs of an action and a condition had an episode, and how many no run has done."""
+    if not pairs:
+        return []
+    played = sum(row.episodes > 0 for row in pairs)
+    left = sum(row.is_left for row in pairs)
+    return [("conditions", f"{len(pairs)} pairs of an action and a condition, {played} played, {left} left")]
+
+
+def describe_delays(rounds: Sequence[Round]) -> list[Fact]:
+    """Return how many steps had to wait, and the longest wait."""
+    delays = [(number, delay) for number, played in enumerate(rounds, start=1) for delay in played.delays]
+    if not delays:
+        return []
+    number, longest = max(delays, key=lambda pair: pair[1].seconds)
+    step = "the end" if longest.step is None else f"step {longest.step}"
+    wait = f"{step} of round {number} waited {longest.seconds:.1f} s: {short(longest.reason, _MAX_TEXT_LENGTH)}"
+    return [("delayed", wait if len(delays) == 1 else f"{len(delays)} steps; {wait}")]
 
 
 def describe_campaign_coverage(systems: Mapping[str, SystemCoverage]) -> list[Fact]:
@@ -70,6 +91,15 @@ def build_point_table(points: Sequence[PointRow] | None, title: str = "Crash poi
     if len(rows) > _MAX_TABLE_ROWS:
         rows[_MAX_TABLE_ROWS:] = [(f"({len(rows) - _MAX_TABLE_ROWS:,} more points)", "", "")]
     return Table(title, ("point", "seen", "hit"), rows)
+
+
+def build_condition_table(pairs: Sequence[PairRow], title: str = "Actions under conditions") -> Table:
+    """Return the table of the episodes of each pair, and of the pairs that no run of the store has done."""
+    rows = [
+        (short(row.action), short(row.condition), f"{row.episodes:,}", "left" if row.is_left else "done")
+        for row in pairs[:_MAX_TABLE_ROWS]
+    ]
+    return Table(title, ("action", "condition", "episodes", "in the store"), rows)
 
 
 def build_point_tables(systems: Mapping[str, SystemCoverage]) -> list[Table]:

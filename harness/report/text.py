@@ -29,7 +29,14 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature, signature_of
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nemesis.scenario import list_single_roles
-from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines, list_excuses
+from splitbrain.harness.report.coverage import (
+    describe_conditions,
+    describe_coverage,
+    describe_delays,
+    describe_excuses,
+    format_lines,
+    list_excuses,
+)
 from splitbrain.harness.safety import escape
 from splitbrain.harness.safety.untrusted import BadRecord, require_file
 from splitbrain.harness.store import PAGE
@@ -266,7 +273,7 @@ def _render_rounds(rounds: Sequence[Round]) -> list[str]:
     lines = [f"rounds         {len(rounds)} in {measure_rounds(rounds):.1f} s{last_round}"]
     if problems:
         lines.append(f"incomplete     {len(problems)} of the rounds; {problems[-1]}")
-    return lines
+    return lines + format_lines(describe_delays(rounds))
 
 
 def _count_faults(rows: Iterable[FaultRow]) -> str:
@@ -298,7 +305,8 @@ def _render_counts(results: Results) -> list[str]:
         lines.append(f"preloaded      {results.preloaded} keys")
     if results.leader_changes is not None:
         lines.append(f"elections won  {results.leader_changes}")
-    lines += format_lines([*describe_excuses(list_excuses(results)), *coverage])
+    conditions = describe_conditions(results.conditions or ())
+    lines += format_lines([*describe_excuses(list_excuses(results)), *conditions, *coverage])
     return lines
 
 

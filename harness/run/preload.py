@@ -16,8 +16,10 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.checks.coverage import describe_last_error
 from splitbrain.harness.checks.observations import Preload
+from splitbrain.harness.definition.preload import repeats_actions
 from splitbrain.harness.definition.revisions import find_first_revision
 from splitbrain.harness.definition.test import MAX_DRAWN_KEYS
+from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.run.actors import Actors, create_subject
 from splitbrain.harness.run.operations.clients import NodeClients
@@ -33,6 +35,9 @@ from splitbrain.harness.workloads.pace import find_first_value
 
 _DRAWN_S = 3.0
 """How long a profile of `explore` preloads, from the first success on."""
+_ACTION_KEYS = 2000
+_ACTION_S = 15.0
+"""The same for a run that repeats actions. Even a slow system gets enough keys for calls to overlap with updates."""
 _MAX_DRAWN_STREAMS = 100
 """The limit of such a preload if only a stream can show a key. That takes far longer than to write it."""
 
@@ -156,6 +161,8 @@ class _Writer:
         self._test = session.test
         self._workload = workload
         self._clients = clients
+        self._is_for_actions = repeats_actions(self._test, find_situation(self._test))
+        self._drawn_s = _ACTION_S if self._is_for_actions else _DRAWN_S
         self._wanted = self._choose_key_count()
         self._keys = self._create_keys()
         self._pending = 0
@@ -173,7 +180,7 @@ class _Writer:
         limit = MAX_DRAWN_KEYS if quota is None else quota.reserved
         if isinstance(workload, HasStreamReads) and workload.read_kind in workload.stream_reads:
             return min(limit, _MAX_DRAWN_STREAMS)
-        return limit
+        return min(limit, _ACTION_KEYS) if self._is_for_actions else limit
 
     def _create_keys(self) -> _Keys:
         scripted = self._session.keys.list_scripted()
@@ -195,7 +202,8 @@ class _Writer:
     async def run(self) -> None:
         say = self._session.environment.say
         began_s = self._clients.now_s()
-        say(f"preloading {self._test.preload} keys" if self._test.preload else f"preloading keys for {_DRAWN_S:g} s")
+        amount = f"{self._test.preload} keys" if self._test.preload else f"keys for up to {self._drawn_s:g} s"
+        say(f"preloading {amount}")
         await self._clients.on_all(range(self._test.concurrency), self._write_on)
         say(f"preloaded {len(self.acknowledged)} keys in {self._clients.now_s() - began_s:.1f} s")
 
@@ -234,7 +242,7 @@ class _Writer:
             self._pending -= 1
         self._progress_s = self._clients.now_s()
         if not self.acknowledged and not self._test.preload:
-            self._end_s = self._progress_s + _DRAWN_S
+            self._end_s = self._progress_s + self._drawn_s
         self.acknowledged.add(key)
         return True
 

@@ -20,7 +20,7 @@ from splitbrain.harness.campaign.gate.legacy import count_required_faults
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
 from splitbrain.harness.campaign.plan.thresholds import Threshold, parse_threshold
 from splitbrain.harness.campaign.warnings import WarningGroup, group_warnings
-from splitbrain.harness.checks.exercised import FAULT, POINT, PROFILE, Request, is_rename_or_deletion
+from splitbrain.harness.checks.exercised import FAULT, PAIR, POINT, PROFILE, Request, is_rename_or_deletion
 from splitbrain.harness.definition.profiles import LOAD
 from splitbrain.harness.failures.rate import runs_needed, upper_bound
 from splitbrain.harness.failures.signature import Signature
@@ -397,18 +397,17 @@ def _count_required_faults(cell: Cell, rows: Sequence[Row]) -> dict[str, int]:
 
 
 def _check_requests(rows: Sequence[Row]) -> list[Finding]:
-    """Return an unknown finding each if a named profile never ran, and if a point that failed was never retried.
+    """Return an unknown finding each if a named profile never ran, and if a failed point or action was not retried.
 
-    The cells of a system share their memory of points, so one retry will do for all.
+    The cells of a system share their sweep, so one retry will do for all.
     """
     groups: dict[tuple[str, object], list[Request]] = {}
     for row in rows:
         for request in row.requests or ():
-            groups.setdefault((request.kind, row.cell.system if request.kind == POINT else row.cell), []).append(
-                request
-            )
+            scope = row.cell.system if request.kind in (POINT, PAIR) else row.cell
+            groups.setdefault((request.kind, scope), []).append(request)
     findings = []
-    for kind, verb in ((PROFILE, "no run tested"), (POINT, "no run retried")):
+    for kind, verb in ((PROFILE, "no run tested"), (POINT, "no run retried"), (PAIR, "no run retried")):
         unmet = [
             f"{verb} {request.name} in {scope} ({request.skipped})"
             for (group_kind, scope), requests in groups.items()

@@ -9,8 +9,12 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import cache, partial
 from random import Random
+from typing import Final, Literal
+
+from msgspec import ValidationError, convert, to_builtins
 
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.cluster.repetition import Calls
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.fault import About, NodeFault
@@ -20,20 +24,40 @@ from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTa
 from splitbrain.harness.nodes.warnings import TEARDOWN
 from splitbrain.harness.systems.faults import SkipFault
 
+REPEAT: Final = "repeat"
+"""The option with which `start` and `stop` are called at the nodes in turn, for as long as the fault is active."""
+NO_WAIT: Final = "no-wait"
+"""The option with which `start` is called at a node that runs, even if the node is not ready."""
+
 _RETURNED = "returned"
 """The key in the evidence for what `start` has returned at each node."""
+_CALLS = "calls"
+"""The key in the evidence for the `Calls` at each node. Only a fault with one of these options has it."""
 
 _ABANDONED_STOP_S = 10.0
 """How long `stop` is retried after Ctrl-C or an error, when the user is waiting for the run to end."""
 
 
-class CustomInjection(Injection, frozen=True):
+class CustomInjection(Injection, frozen=True, omit_defaults=True):
+    """The calls of a custom fault. If they repeat or do not wait, a correct node may refuse any of them."""
+
     name: str
+    repeats: bool = False
+    waits: bool = True
+
+    @property
+    def _may_be_refused(self) -> bool:
+        return self.repeats or not self.waits
 
     def describe(self) -> str:
-        return ", ".join(self.nodes)
+        nodes = ", ".join(self.nodes)
+        return f"{nodes}, again and again" if self.repeats else nodes
 
     async def apply(self, cluster: Cluster) -> Mapping[Node, object]:
+        if self.repeats:
+            return cluster.custom_faults.repeat(self.name, self.nodes)
+        if self._may_be_refused:
+            return await cluster.on_all(self.nodes, partial(cluster.custom_faults.try_start, self.name))
         results = await cluster.on_all(self.nodes, partial(cluster.custom_faults.start, self.name))
         if all(isinstance(result, SkipFault) for result in results.values()):
             raise NoTargetError("; ".join(f"{node}: {result}" for node, result in results.items()))
@@ -48,12 +72,36 @@ class CustomInjection(Injection, frozen=True):
 
     def evidence(self, observed: Observations) -> Evidence | None:
         results = observed.hit or {}
+        if self._may_be_refused:
+            return self._count_calls(results)
         skipped = {node: str(result) for node, result in results.items() if isinstance(result, SkipFault)}
         returned = {node: result for node, result in results.items() if node not in skipped}
         return {_RETURNED: returned, **({"skipped": skipped} if skipped else {})} if returned else None
 
+    def _count_calls(self, results: Mapping[Node, object]) -> Evidence | None:
+        """Return the calls at each node as evidence. A refusal is evidence too; `list_calls` lets a check weigh it."""
+        calls = {node: _as_calls(result) for node, result in results.items()}
+        made = {node: to_builtins(counts) for node, counts in calls.items() if counts != Calls()}
+        if not made:
+            return None
+        returned = {node: results[node] for node in made if calls[node].worked and not self.repeats}
+        return {_CALLS: made, _RETURNED: returned} if returned else {_CALLS: made}
+
+    def undo_evidence(self, observed: Observations) -> Evidence:
+        """Return the final counts, which include the call that was under way when the fault was to end."""
+        return (self.evidence(observed) or {}) if self.repeats else {}
+
     def remains(self, observed: Observations) -> str | None:
         return None
+
+
+def _as_calls(result: object) -> Calls:
+    """Return the counts of repeated calls as they are, and count the result of a single call."""
+    if isinstance(result, Calls):
+        return result
+    calls = Calls()
+    calls.note(result)
+    return calls
 
 
 class CustomFault(NodeFault, frozen=True, kw_only=True):
@@ -65,18 +113,44 @@ class CustomFault(NodeFault, frozen=True, kw_only=True):
     about = About(does="calls `start` and `stop` of a fault that the adapter defines", proof="what `start` returned")
     capability = Capability.CUSTOM
     choices = {"target": TARGET_WEIGHTS}
+    flags = {"calls": REPEAT, "readiness": NO_WAIT}
     injection = CustomInjection
     is_in_all = False
     is_action = is_request = True
     needs_ready_nodes = is_undone_in_background = True
+
+    calls: Literal["repeat"] | None = None
+    readiness: Literal["no-wait"] | None = None
+
+    @property
+    def skips_readiness(self) -> bool:
+        return self.readiness == NO_WAIT
 
     @classmethod
     def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
         return super().decode_injection({**resolved, "name": cls.name})
 
     def resolve(self, view: ClusterView, random: Random) -> CustomInjection:
-        """Choose among the nodes that report their status. At others, `start` would most likely fail."""
-        return CustomInjection(choose_nodes(self.target, view.only_responding, random), self.name)
+        """Choose among the nodes that report their status, unless asked not to. At others, `start` may well fail."""
+        if not self.skips_readiness:
+            if starting := [node for node in view.named or () if node in view.up and node not in view.now.statuses]:
+                raise NoTargetError(f"{', '.join(starting)} is not ready")
+            view = view.only_responding
+        nodes = choose_nodes(self.target, view, random)
+        return CustomInjection(nodes, self.name, repeats=self.calls == REPEAT, waits=not self.skips_readiness)
+
+
+def list_calls(evidence: Evidence | None) -> list[Calls] | None:
+    """Return the calls at each node; None unless this is the evidence of a custom fault whose calls may be refused."""
+    try:
+        return list(convert((evidence or {}).get(_CALLS), dict[Node, Calls]).values())
+    except ValidationError:
+        return None
+
+
+def has_worked(evidence: Evidence | None) -> bool:
+    """Return whether this is the evidence of a custom fault of which at least one call has worked."""
+    return _RETURNED in (evidence or {}) or any(calls.worked for calls in list_calls(evidence) or ())
 
 
 def list_successful_nodes(call: Begun) -> list[Node]:

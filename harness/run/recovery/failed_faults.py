@@ -5,6 +5,9 @@ A crash during a compaction, say, may leave a file behind that makes every later
 The call is repeated until the recovery timeout, since the system may still be busy with the earlier call. Its failure
 makes the run invalid only at a *proven* node: the fault has worked at that node in the role that the node has now, or
 the node leads and the fault has worked at a leader. Many actions are only for the leader, or only for followers.
+
+A fault that has only been refused, at a node that was starting for example, is called again too. The check `nemesis`
+accepts such refusals only if the fault can work at all.
 """
 
 from __future__ import annotations
@@ -53,6 +56,10 @@ async def repeat_failed_faults(subject: Subject, nemesis: Nemesis, healing: Heal
             obligations.append(untried)
         else:
             obligations.append(await repeat.meet(node))
+    for name, nodes in custom_faults.take_refusals().items():
+        repeat = _Repeat(subject, nemesis, name, faults)
+        if not healing.has_unhealed_fault and await repeat.is_possible():
+            obligations.append(await repeat.try_undisturbed(nodes))
     custom_faults.take_failed_calls()  # these calls have their obligations
     return report_obligations(obligations)
 
@@ -113,6 +120,16 @@ class _Repeat:
             if control.error is not None and self._is_proven(proven, control.leaders):
                 return self._conclude(control)
         return self._conclude(call)
+
+    async def try_undisturbed(self, refusing: Sequence[Node]) -> Obligation:
+        """Call a fault that has never worked at one node after another, beginning with the `refusing` nodes."""
+        required = self._cluster.list_required()
+        for node in sorted(required, key=lambda node: node not in refusing):
+            if (await self._call(node)).has_worked:
+                return self._prepare_obligation(node)(outcome=MET)
+            if self._cluster.custom_faults.is_any_active:
+                break
+        return self._prepare_obligation(refusing[0])(outcome=NOT_TRIED, is_blocked=True)
 
     def _has_worked_in_role(self, node: Node, leaders: Collection[Node]) -> bool:
         return any(was_leader == (node in leaders) for _, was_leader in self._successes)

@@ -9,7 +9,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from splitbrain.harness.checks.exercised import Request
+from splitbrain.harness.checks.exercised import PROFILE, PairRow, Request
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.cluster.base import Cluster
@@ -21,6 +21,7 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.explore.actions import ActionTurns, list_items
+from splitbrain.harness.explore.conditions import Condition, add_condition, draw_condition, list_for_profile
 from splitbrain.harness.explore.episodes import LEARNING_S, SERVICE_WAIT_S, Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
 from splitbrain.harness.explore.sweep import (
@@ -41,6 +42,8 @@ from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.scenario import (
     Scenario,
+    Step,
+    Wait,
     WaitForPoint,
     WaitForUpdate,
     awaits_first_update,
@@ -48,6 +51,8 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.warnings import Warnings
+from splitbrain.harness.run.rounds.failover import FailoverWaits
+from splitbrain.harness.run.rounds.pairs import PairRounds
 from splitbrain.harness.run.rounds.retries import FailedPoints
 from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS
 from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
@@ -57,11 +62,18 @@ from splitbrain.harness.workloads import WORKLOADS
 
 _POLL_S = 0.1
 
+_IDLE_S = 2.0
+"""The length of an episode for which no action is left."""
+
 _MIN_GUESS_S = 1.0
 """The shortest wait for a point that may not exist."""
 
 _UNAIMED_SHARE = 1 / 3
 """The share of the episodes of `points-actions` that disturb an action without waiting for a point."""
+
+_CONDITION_SHARE = 1 / 5
+_ELECTION_CONDITION_SHARE = 1 / 2
+"""The share of the episodes that have a condition. On slow links, an election finds more updates half replicated."""
 
 _SPARED_SHARE = 1 / 2
 """The share of runs whose undisturbed cluster keeps its power, if a loss has failed there but is not avoided.
@@ -81,8 +93,7 @@ class ExploredScripts:
         subject = name_subject(system.name, len(asked.nodes), asked.workload, asked.mutant, asked.tuning)
         self._test = test
         self._profile = test.profile
-        self._memory = Memory(directory.store, subject, partial(warnings.add, "points"))
-        self._has_points = self._profile in profiles.POINT_PROFILES
+        self._memory = Memory(directory.store, subject, partial(warnings.add, "points"), test.environment != "sim")
         self._is_stressed = test.tuning != asked.tuning
         self._has_many_keys = bool(test.draws_preload or test.preload)
         self.fault_specs = test.nemesis
@@ -94,13 +105,18 @@ class ExploredScripts:
         self._turns = ActionTurns(self.random, self._situation.custom, named)
         self._action: str | None = None
         """The operator's action of the current episode."""
-        self._has_upgraded_all = False
+        self._old_node_count = len(test.nodes)
+        """How many nodes have not been upgraded."""
         self._aim: Aim | None = None
         self._failed = FailedPoints(test, directory, self._memory, self._has_many_keys)
+        self._pairs = PairRounds(test, self._memory, self._failed.campaign)
+        self._sweeps_pairs = self._profile == profiles.ACTIONS and test.behaviour.has_conditions
+        self._failover = FailoverWaits(test, self._memory)
+        self._condition_random = Random(f"{test.seed}/conditions")
         self._has_failed_round = False
         self._hits_before_retry = 0
         self._gaps: list[Gap] = []
-        self._has_time = True
+        self._elapsed_s = 0.0
         self._hits = 0
         self._misses: list[str | None] = []
         """The problem of each episode since the last that reached a point."""
@@ -110,11 +126,16 @@ class ExploredScripts:
         self._restart_s: float | None = None
 
     async def find_obstacle(self, cluster: Cluster, faults: Sequence[RecurringFault]) -> str | None:
-        if len(self._misses) >= self._max_misses and (self._test.crashes_first_start or not self._hits):
-            return f"no episode reached a point; in the last, {self._misses[-1]}"
-        no_points = await cluster.describe_missing_points() if self._has_points else None
+        if self._has_given_up_points and not self._sweeps_pairs:
+            return self._describe_misses()
+        had_points = self._has_points
+        no_points = await cluster.describe_missing_points() if had_points else self._situation.no_points
         self._situation = replace(self._situation, faults=[fault.fault.name for fault in faults], no_points=no_points)
-        obstacle = profiles.find_obstacle(self._profile, self._situation)
+        self._failed.conditions = [condition.name for condition in self._conditions]
+        # Actions can be swept without points. But a user who has named the profile must learn what the nodes lack.
+        needs_points = had_points and self._test.names_profile
+        find_obstacle = profiles.find_crash_obstacle if needs_points else profiles.find_obstacle
+        obstacle = find_obstacle(self._profile, self._situation)
         if not obstacle or no_points:
             return obstacle
         # A fault is missing. If the nodes lack the disk layer, say why.
@@ -130,6 +151,32 @@ class ExploredScripts:
         if is_first and test.behaviour.waits_for_update and self._profile == profiles.NESTED:
             cluster.environment.spawn(self._time_restart(cluster))
 
+        upgraded = {down.node for down in cluster.ledger.downtime if down.cause == UPGRADED}
+        self._old_node_count = len(set(test.nodes) - upgraded)
+        self._aim = None
+        if is_first and self._sweeps_pairs:
+            self._pairs.plan(self._situation, left_out=set(list_items(self._situation)) - set(self._pair_actions))
+
+        script = self._choose_pair(patience_s) or self._draw_episode(cluster, patience_s, is_first)
+        if test.behaviour.waits_for_update and self._has_updates and not test.crashes_first_start:
+            script = replace(script, steps=[WaitForUpdate(self._update_limit_s), *script.steps])
+        return replace(script, is_episode=test.behaviour.waits_for_update, without_proof=profiles.CONDITION_KINDS)
+
+    def _choose_pair(self, patience_s: float) -> Script | None:
+        """Return the next episode, if it is to call an action with no other fault. Failed points come first."""
+        if not self._sweeps_pairs:
+            return None
+        has_points = self._has_points and not self._has_given_up_points
+        if has_points and (not self._can_play_again or self._choose_retry(self._memory.read(), is_undisturbed=False)):
+            return None
+        pair = self._pairs.choose(self._pair_actions, self._elapsed_s, has_points)
+        if pair is None:
+            return None if has_points else Script([Wait(_IDLE_S)])
+        steps = parse_scenario(self._pairs.list_steps(self._situation, patience_s))
+        return Script(steps, condition=str(pair) if pair.condition else None)
+
+    def _draw_episode(self, cluster: Cluster, patience_s: float, is_first: bool) -> Script:
+        """Return an episode with the faults of the profile."""
         unaimed = self._choose_action(cluster, patience_s) if self._profile == profiles.ACTIONS else None
         aim = self._choose_aim() if self._has_points and unaimed is None else None
         self._aim = aim
@@ -137,19 +184,29 @@ class ExploredScripts:
             cluster.environment.spawn(self._learn_points(cluster))
 
         episodes = self._create_episodes(cluster, patience_s)
-        steps = parse_scenario(unaimed or episodes.draw(self._profile, aim))
-        if test.behaviour.waits_for_update and self._has_updates and not test.crashes_first_start:
-            steps.insert(0, WaitForUpdate(self._update_limit_s))
-        script = Script(steps, is_episode=test.behaviour.waits_for_update)
+        script = Script(parse_scenario(unaimed or episodes.draw(self._profile, aim)))
+        if condition := self._choose_condition(script.steps, is_first):
+            steps = add_condition(script.steps, condition, self._situation, episodes.random)
+            script = Script(steps, condition=condition.name)
         if aim is None:
             return script
         return replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts)
 
+    def _choose_condition(self, steps: Sequence[Step], is_first: bool) -> Condition | None:
+        """Return the condition of an episode, if any. A retry has only the condition under which its point failed."""
+        aim = self._aim
+        if aim is not None and self._failed.retry is not None:
+            return next((each for each in self._conditions if each.name == aim.condition), None)
+        # The first episode shows the plain behaviour. After the time limit, an episode must not miss its point.
+        if is_first or not self._has_time or (aim is not None and aim.learns_points):
+            return None
+        share = _ELECTION_CONDITION_SHARE if self._profile == profiles.ELECTIONS else _CONDITION_SHARE
+        if self._condition_random.random() >= share:
+            return None
+        return draw_condition(self._conditions, steps, self._condition_random)
+
     def _choose_action(self, cluster: Cluster, patience_s: float) -> Scenario | None:
         """Choose the action of the next episode. Return its steps, unless it is to aim at a point."""
-        upgraded = {down.node for down in cluster.ledger.downtime if down.cause == UPGRADED}
-        self._has_upgraded_all = upgraded.issuperset(self._test.nodes)
-        self._aim = None
         if retry := self._choose_retry(self._memory.read(), is_undisturbed=False):
             self._action = retry.action
             return None
@@ -191,7 +248,10 @@ class ExploredScripts:
         cycle_s = self._longest_wait_s or _MIN_GUESS_S
         guess_s = round(min(_MIN_GUESS_S + 2 * cycle_s, SERVICE_WAIT_S), 1)
         losses = self._list_data_losses(cluster)
-        return Episodes(self._situation, random, patience_s, self._power_failures, losses, self._restart_s, guess_s)
+        situation = self._situation
+        if situation.can_fail_over and not self._test.crashes_first_start and self._failover.are_futile(patience_s):
+            situation = replace(situation, has_failover=False)
+        return Episodes(situation, random, patience_s, self._power_failures, losses, self._restart_s, guess_s)
 
     async def _learn_points(self, cluster: Cluster) -> None:
         """Learn the points that the nodes come to before the episode's first fault."""
@@ -247,6 +307,9 @@ class ExploredScripts:
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
         self._has_failed_round = has_failed
+        if not has_failed:
+            self._failover.note_round(played)
+        self._pairs.note_outcome(played, has_failed)
         aim = self._aim
         if aim is None:
             return
@@ -289,12 +352,15 @@ class ExploredScripts:
             first_context=played.reached[min(played.reached)].context if aim.first else None,
             action=aim.action,
             has_many_keys=self._has_many_keys,
+            condition=played.condition,
         )
 
     def _note_hit(self, crash: FailedPoint, played: Played, has_failed: bool) -> None:
+        # A condition may lead to points that the profile does not reach otherwise, and for which it must not wait.
+        passed = {} if played.condition else played.passed
         with self._memory.open() as sweep:
-            sweep.note_hit(self._sweep_name, self._activity, crash.point, crash.crash, played.passed)
-            sweep.contexts.note_passed(self._activity, played.passed)
+            sweep.note_hit(self._sweep_name, self._activity, crash.point, crash.crash, passed)
+            sweep.contexts.note_passed(self._activity, passed)
             if crash.context is not None:
                 sweep.contexts.note_hit(self._sweep_name, crash.point, crash.context, crash.crash)
             self._failed.note_hit(sweep, crash, has_failed)
@@ -307,6 +373,8 @@ class ExploredScripts:
                 sweep.note_hit(self._sweep_name, self._activity, point.name, aim.crash, played.passed)
 
     def _note_miss(self, aim: Aim, played: Played) -> None:
+        if played.condition:  # it may be what has kept the nodes from their point
+            return
         self._misses.append(played.problem)
         if played.miss is not None and (aim.first is None or played.point is not None):
             with self._memory.open() as sweep:
@@ -324,9 +392,10 @@ class ExploredScripts:
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         """Without points, an incomplete round is no reason to exceed the time limit: its faults were real."""
-        self._has_time = measure_rounds(rounds) < self._test.time_limit_s
-        is_untested = self._has_points and not self._hits and len(self._misses) < self._max_misses
-        return self._has_time or is_untested or self.substitutes.is_pending or self._lacks_episodes(rounds)
+        self._elapsed_s = measure_rounds(rounds)
+        is_untested = self._has_points and not self._hits and not self._has_given_up_points
+        has_duties = self.substitutes.is_pending or (self._sweeps_pairs and self._pairs.has_duties(self._pair_actions))
+        return self._has_time or is_untested or has_duties or self._lacks_episodes(rounds)
 
     def _lacks_episodes(self, rounds: Sequence[Round]) -> bool:
         test = self._test
@@ -350,10 +419,49 @@ class ExploredScripts:
                 self._failed.note_rules(sweep, cluster, self._has_failed_round)
 
     def list_retries(self) -> Sequence[Request | Gap]:
-        return self._failed.list_requests(self._crashes_of_any_profile)
+        points = self._failed.list_requests(self._crashes_of_any_profile)
+        return [*points, *self._pairs.list_requests()]
+
+    def list_pairs(self) -> Sequence[PairRow]:
+        return self._pairs.list_rows()
 
     def list_gaps(self) -> Sequence[Gap]:
-        return [*self._failed.list_gaps(), *self._gaps]
+        of_parts = [*self._failed.list_gaps(), *self._pairs.list_gaps(), *self._failover.list_gaps()]
+        return [*of_parts, *self._gaps, *self._report_missing_points()]
+
+    def _report_missing_points(self) -> list[Gap]:
+        """Warn if a run that sweeps pairs has lacked its crash points, for another reason than its options."""
+        if not self._sweeps_pairs or profiles.find_crash_obstacle(self._profile, find_situation(self._test)):
+            return []
+        reason = profiles.find_crash_obstacle(self._profile, self._situation)
+        if self._has_given_up_points:
+            reason = self._describe_misses()
+        if reason is None:
+            return []
+        message = f"no action was crashed at a point: {reason}"
+        return [Gap(Effect.WARN, f"{PROFILE} {self._profile}", message, "provide what it lacks")]
+
+    def _describe_misses(self) -> str:
+        return f"no episode reached a point; in the last, {self._misses[-1]}"
+
+    @property
+    def _has_time(self) -> bool:
+        return self._elapsed_s < self._test.time_limit_s
+
+    @property
+    def _has_points(self) -> bool:
+        """Whether episodes can aim at crash points, as far as the options and the nodes tell."""
+        if self._sweeps_pairs:
+            return not profiles.find_crash_obstacle(self._profile, self._situation)
+        return self._profile in profiles.POINT_PROFILES
+
+    @property
+    def _has_given_up_points(self) -> bool:
+        return len(self._misses) >= self._max_misses and (self._test.crashes_first_start or not self._hits)
+
+    @property
+    def _conditions(self) -> list[Condition]:
+        return list_for_profile(self._profile, self._situation)
 
     @property
     def _crashes_of_any_profile(self) -> Collection[str]:
@@ -362,8 +470,13 @@ class ExploredScripts:
     @property
     def _actions(self) -> list[str]:
         """The actions that are still possible."""
-        used_up = [UpgradeFault.name] if self._has_upgraded_all else []
-        return [action for action in list_items(self._situation) if action not in used_up]
+        return [action for action in list_items(self._situation) if action != UpgradeFault.name or self._old_node_count]
+
+    @property
+    def _pair_actions(self) -> list[str]:
+        """The actions that are still possible in pairs. The last node to be upgraded is left to the crash points."""
+        is_last_upgrade = self._has_points and self._old_node_count == 1
+        return [action for action in self._actions if action != UpgradeFault.name or not is_last_upgrade]
 
     @property
     def _max_misses(self) -> int:

@@ -34,6 +34,8 @@ class FailedPoints:
     """The crash points that have failed, and what one run has done about them."""
 
     def __init__(self, test: Test, directory: RunDirectory, memory: Memory, has_many_keys: bool) -> None:
+        self.conditions: Collection[str] = ()
+        """The conditions that the run's episodes can have. A failure under another waits for a run that has it."""
         self.campaign = _find_campaign(directory)
         self.retry: FailedPoint | None = None
         """The failure at which the current episode aims."""
@@ -56,6 +58,8 @@ class FailedPoints:
     def _is_due(self, failure: FailedPoint, crashes: Collection[str]) -> bool:
         """Return whether the failure has yet to be retried."""
         if failure.has_many_keys and not self._has_many_keys:
+            return False
+        if failure.condition not in (None, *self.conditions):
             return False
         is_new = failure.seed == self._test.seed if self.campaign is None else failure.campaign != self.campaign
         return is_new and failure.crash in crashes

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from splitbrain.harness.checks.exercised import Request
+from splitbrain.harness.checks.exercised import PairRow, Request
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.cluster.base import Cluster
@@ -59,6 +59,9 @@ class ScenarioScripts:
         pass
 
     def list_retries(self) -> Sequence[Request | Gap]:
+        return ()
+
+    def list_pairs(self) -> Sequence[PairRow]:
         return ()
 
     def list_gaps(self) -> Sequence[Gap]:

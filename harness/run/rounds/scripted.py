@@ -27,6 +27,7 @@ from splitbrain.harness.run.rounds.scripts import ScriptSource
 from splitbrain.harness.run.rounds.source import FinalStep, RoundSource
 from splitbrain.harness.run.rounds.timed import TimedRound
 from splitbrain.harness.run.session import Session
+from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.workloads.pace import Pace
 
 _SHORT_HISTORY_EVENTS = 20_000
@@ -80,8 +81,9 @@ class ScriptedRounds(RoundSource):
     def _give_up(self, actors: Actors, obstacle: str) -> RoundSource:
         session = self._session
         session.record_skipped(f"profile {session.test.profile}", obstacle)
-        # Profiles choose their disk faults with care. A system need not survive the other kinds.
-        actors.faults = [fault for fault in actors.faults if fault.fault is not DiskFault]
+        # Profiles choose their disk faults and their conditions with care. A system need not survive the other kinds.
+        names = set(profiles.list_episode_faults(str(session.test.profile), list_custom_faults(session.system)))
+        actors.faults = [fault for fault in actors.faults if fault.fault.name in names - {DiskFault.name}]
         return TimedRound(session)
 
     # -- the main phase
@@ -166,10 +168,10 @@ class ScriptedRounds(RoundSource):
         session = self._session
         observations = session.observations
         steps = tuple(map(str, played.steps)) if self._scripts.records_steps else ()
-        end_s = session.environment.now_ns() / 1e9
+        timing = replace(self._timing, end=session.environment.now_ns() / 1e9, delays=tuple(played.delays))
         observations.rounds = [
             *observations.rounds,
-            replace(self._timing, end=end_s, problem=played.problem, steps=steps),
+            replace(timing, problem=played.problem, steps=steps, condition=played.condition),
         ]
 
         has_crashed_after_first_update = awaits_first_update(played.steps) and not played.problem

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Protocol
 
-from splitbrain.harness.checks.exercised import Request
+from splitbrain.harness.checks.exercised import PairRow, Request
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
@@ -54,6 +54,9 @@ class ScriptSource(Protocol):
 
     def list_retries(self) -> Sequence[Request | Gap]:
         """Return the crash points that have failed before, and that the run has retried or leaves to its campaign."""
+
+    def list_pairs(self) -> Sequence[PairRow]:
+        """Return the actions under conditions that the run sweeps, if any."""
 
     def list_gaps(self) -> Sequence[Gap]:
         """Return what else only this source knows that the run has not tested."""

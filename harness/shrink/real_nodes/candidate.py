@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from contextlib import suppress
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.harness.definition.builder import node_names, with_scenario
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.explore.conditions import list_without_conditions
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.faults.data import DataFault
+from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.scenario import (
     ALL_NODES,
     ANY_NODE,
@@ -221,7 +225,7 @@ class Candidate(Struct, frozen=True):
 
 
 class Episode(Candidate, frozen=True):
-    """A candidate whose steps stay as they are. They wait for each other's effects, so they have no times to edit."""
+    """A candidate whose steps wait for each other's effects, so they have no times to edit. It may lose a condition."""
 
     steps: Scenario = ()
     tuning: str | None = None
@@ -229,7 +233,7 @@ class Episode(Candidate, frozen=True):
     @classmethod
     def from_scenario(cls, load: Candidate, scenario: Scenario, tuning: str | None) -> Episode:
         steps = parse_scenario(scenario)
-        faults = tuple(PlannedFault(spec.name, 0, 0) for spec in list_specs(steps))
+        faults = tuple(PlannedFault(format_fault(spec.name, _select_flags(spec)), 0, 0) for spec in list_specs(steps))
         seconds = sum(step.seconds if isinstance(step, Wait) else _TAIL_S for step in steps)
         return cls(load.nodes, load.clients, load.rate, load.has_leader, faults, seconds, load.names, scenario, tuning)
 
@@ -253,8 +257,19 @@ class Episode(Candidate, frozen=True):
         return replace(self, rate=super().amplify().rate)
 
     def list_simpler(self) -> Iterator[Candidate]:
-        if self.faults and not find_first_start(parse_scenario(self.steps)):
-            yield replace(self, faults=(), steps=(str(Wait(math.ceil(self.seconds))),))
+        steps = parse_scenario(self.steps)
+        if not self.faults or find_first_start(steps):
+            return
+        yield replace(self, faults=(), steps=(str(Wait(math.ceil(self.seconds))),))
+        for simpler in list_without_conditions(steps):
+            scenario = tuple(map(str, simpler))
+            with suppress(UsageError):  # a later step may refer to the nodes of a step that is gone
+                yield Episode.from_scenario(self, scenario, self.tuning)
+
+
+def _select_flags(spec: NemesisSpec) -> dict[str, object]:
+    """Return the options such as `repeat`. They tell an episode from the same episode without its condition."""
+    return {key: value for key, value in spec.given.items() if key in fault_type(spec.name).flags}
 
 
 def _scale_ranks(fault: PlannedFault, old_count: int, count: int) -> tuple[int, ...]:
