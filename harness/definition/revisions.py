@@ -106,6 +106,8 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether episodes stop waiting for a failover once such a wait has been in vain."""
     updates_during_catch_up: bool = False
     """Whether clients send some updates while recovery waits for a follower to catch up."""
+    predicts_from_all_rounds: bool = False
+    """Whether a round that has read keys of earlier rounds can still leave its final reads to the last examination."""
 
 
 _FIRST = Behaviour()
@@ -167,7 +169,13 @@ _TENTH = replace(
     separates_former_keys=True,
     repeats_own_sizes=True,
 )
-_ELEVENTH = replace(_TENTH, has_conditions=True, learns_failover=True, updates_during_catch_up=True)
+_ELEVENTH = replace(
+    _TENTH,
+    has_conditions=True,
+    learns_failover=True,
+    updates_during_catch_up=True,
+    predicts_from_all_rounds=True,
+)
 
 _IN_ORDER = (_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH, _ELEVENTH)
 BEHAVIOURS: Mapping[int, Behaviour] = dict(enumerate(_IN_ORDER, start=1))

@@ -136,7 +136,10 @@ async def _complete_final_reads(subject: Subject, replicas: ReplicaReads, first_
 
 def predict_verdict(subject: Subject, keys: Set[Key], answers: Sequence[tuple[Key, object]]) -> Verdict | None:
     """Return the verdict on these keys if final reads with these answers followed; None if the check raises."""
-    events = [event for event in subject.keys.list_events() if event.key in keys or event.process == NEMESIS]
+    # An audit also reads some keys of earlier rounds. Without their updates, their values would seem invented.
+    has_all_rounds = subject.test.behaviour.predicts_from_all_rounds
+    known = subject.keys.list_active_events() if has_all_rounds else subject.keys.list_events()
+    events = [event for event in known if event.key in keys or event.process == NEMESIS]
     time_ns = subject.now_ns()
     process = 1 + max((event.process for event in events if isinstance(event.process, int)), default=0)
     index = len(subject.recorder)

@@ -23,7 +23,7 @@ from splitbrain.harness.nemesis.player import Played
 from splitbrain.harness.nemesis.scenario import Scenario, Start
 
 _FIRST_PASS_SHARE = 2 / 3
-"""The share of the time limit in which pairs that were never tried come first. The rest is for crash points."""
+"""The share of the time limit for which pairs that were never tried come first. The rest is for crash points."""
 
 _LATER_SHARE = 1 / 4
 """The share of the later episodes that go to pairs."""
@@ -43,6 +43,8 @@ class PairRounds:
         self._working_roles: dict[str, str] = {}
         self._current: tuple[Pair, str] | None = None
         """The pair of the current episode, and the role of its action."""
+        self._began_s: float | None = None
+        """When the undisturbed calls and the retries were over."""
         self._played = Counter[str]()
         self._retried = Counter[str]()
         self._gaps: dict[str, Gap] = {}
@@ -75,10 +77,12 @@ class PairRounds:
             if self._current is not None:
                 return self._current[0]
 
+            if self._began_s is None:
+                self._began_s = elapsed_s
             working = [pair for pair in self._pairs if pair.action in self._working_roles and pair.action in possible]
             pairs = [pair for pair in working if not self._avoids(sweep.pairs, pair)]
             has_untried = not all(map(sweep.pairs.count_tries, pairs))
-            comes_first = has_untried and elapsed_s < _FIRST_PASS_SHARE * limit_s
+            comes_first = has_untried and elapsed_s < min(self._began_s + _FIRST_PASS_SHARE * limit_s, limit_s)
             has_turn = elapsed_s < limit_s and self._random.random() < _LATER_SHARE
             if not pairs or (has_points and not comes_first and not has_turn):
                 return None
