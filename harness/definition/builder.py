@@ -16,7 +16,7 @@ from splitbrain.harness.definition import options
 from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.default_revision import SeedSource, select_revision
 from splitbrain.harness.definition.options import Options, Settings, parse_concurrency
-from splitbrain.harness.definition.profiles import MIX, NESTED, NESTED_EPISODES
+from splitbrain.harness.definition.profiles import MIX
 from splitbrain.harness.definition.test import (
     LOAD_OPTIONS,
     MIN_NODES_FOR_LASTING_FAULT,
@@ -26,6 +26,7 @@ from splitbrain.harness.definition.test import (
     merge_settings,
     summarize_faults,
 )
+from splitbrain.harness.definition.time_limits import prolong
 from splitbrain.harness.definition.validation import find_seed_problems, validate_test
 from splitbrain.harness.definition.variation import apply_profile, follows_from_seed, require_named
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS, parse_node_names
@@ -116,7 +117,7 @@ def define(
     test = _omit_later_actions(test.with_revision(revision))
     require_named(test)
     test = apply_profile(test)
-    return test if "time_limit" in given else _prolong_nested(test)
+    return test if "time_limit" in given else prolong(test)
 
 
 def _omit_later_actions(test: Test) -> Test:
@@ -126,15 +127,6 @@ def _omit_later_actions(test: Test) -> Test:
     later = [name for name, fault in list_custom_faults(test.system_class).items() if is_added_action(fault)]
     nemesis = tuple(spec for spec in test.nemesis if spec.named or spec.name not in later)
     return msgspec.structs.replace(test, nemesis=nemesis)
-
-
-def _prolong_nested(test: Test) -> Test:
-    """Give the profile `nested` its episodes. They become an option, since the test's command states a time limit."""
-    is_due = test.profile == NESTED and test.environment != "sim" and test.behaviour.prolongs_nested
-    if not is_due or not test.explore or test.explore.nested_episodes:
-        return test
-    explore = msgspec.structs.replace(test.explore, nested_episodes=NESTED_EPISODES)
-    return msgspec.structs.replace(test, explore=explore)
 
 
 def format_command(test: Test, run: str = "RUN") -> str:
