@@ -62,7 +62,7 @@ PURE = [
     *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("jobs", "row")),
     *(
         ROOT / "harness" / "campaign" / f"{name}.py"
-        for name in ("plan/expand", "plan/thresholds", "gate/decision", "gate/compare", "gate/failures")
+        for name in ("plan/expand", "plan/thresholds", "timetable", "gate/decision", "gate/compare", "gate/failures")
     ),
     *(ROOT / "harness" / "nemesis").rglob("*.py"),
     *SIMULATOR.glob("*.py"),

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
+from splitbrain.harness.campaign.missed import list_missed_gaps
 from splitbrain.harness.checks.exercised import OMISSIONS, PointRow, list_coverage_gaps, rank_points, sum_point_rows
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
@@ -78,7 +79,8 @@ def list_common_gaps(rows: Sequence[Row]) -> list[Gap]:
     """Return a warning of each thing that all these runs of one system lack."""
     lacks_failover = any(row.expects_failover for row in rows) and not any(row.failovers for row in rows)
     has_explored = any(row.profile == ELECTIONS for row in rows)
-    return [*list_coverage_gaps(lacks_failover, has_explored, sum_points(rows)), *_list_omissions(rows)]
+    gaps = list_coverage_gaps(lacks_failover, has_explored, sum_points(rows))
+    return [*gaps, *_list_omissions(rows), *list_missed_gaps(rows)]
 
 
 def _list_omissions(rows: Sequence[Row]) -> list[Gap]:

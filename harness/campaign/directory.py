@@ -41,7 +41,7 @@ from splitbrain.harness.safety.untrusted import BadRecord, Integer, Timestamp
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.stored_runs import legacy
 from splitbrain.harness.stored_runs.files import Assignment, NameOrNone, Seed
-from splitbrain.harness.stored_runs.jobs import Cell, Job
+from splitbrain.harness.stored_runs.jobs import Cell, Job, Turn
 from splitbrain.harness.systems import SYSTEMS, find_system_flag, is_compose_file
 from splitbrain.harness.version import VERSION
 from splitbrain.harness.workloads import WORKLOADS
@@ -106,7 +106,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
         return [*flags, f"--client {shell(hide_option('client', plan.client))}"] if plan.client else flags
 
     def jobs(self) -> list[Job]:
-        """Return the jobs of the campaign, or of its shard, in order."""
+        """Return the jobs of the campaign, or of its shard. The runner moves the first `rotation` to the front."""
         return select_shard(expand_jobs(self.cells, self.seeds, self.failed), *self.shard)
 
 
@@ -199,7 +199,9 @@ class CampaignDirectory:
             except OSError as error:
                 raise UsageError(f"{file}: {error.strerror}; splitbrain did not write it, so remove it") from None
 
-    def create_run_directory(self, job: Job, began: float, definition: Definition) -> tuple[Path, Assignment]:
+    def create_run_directory(
+        self, job: Job, began: float, definition: Definition, turn: Turn | None = None
+    ) -> tuple[Path, Assignment]:
         """Create the directory for the next attempt at a job, atomically with its `job.json` and `check.state`."""
         attempt = 1
         path = self.path / job.key
@@ -214,6 +216,7 @@ class CampaignDirectory:
             attempt=attempt,
             began=began,
             names_faults=definition.names_faults,
+            turn=turn,
         )
         draft = self.path / f".{path.name}"
         try:

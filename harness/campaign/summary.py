@@ -19,6 +19,7 @@ class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `other_signatures` are the signatures of the violations after the first. `same_check_signatures` are those among
     them that come from the same check as `signature`. `point` is the last crash point before a failure.
+    `shortened_to_s` is the time limit of a run that was shortened to fit the budget.
     """
 
     run: str
@@ -33,6 +34,7 @@ class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
     same_check_signatures: tuple[str, ...] = ()
     profile: str | None = None
     point: str | None = None
+    shortened_to_s: float | None = None
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -77,6 +79,7 @@ def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], mi
                 ),
                 profile=row.profile,
                 point=row.crash_point,
+                shortened_to_s=row.shortened_to_s,
             )
             for row in rows
         ],

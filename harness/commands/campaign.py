@@ -56,7 +56,13 @@ class PlanOptions:
     time_limit: Annotated[float | None, Flag(help="Seconds of operations and faults in each run.")] = None
     declare(vars(), option_fields(PLAN_KEYS))
     jobs: Annotated[int | None, Flag(help="Number of simultaneous runs.")] = None
-    wall: Annotated[float | None, Flag(help="Start no more runs after this many seconds.")] = None
+    wall: Annotated[
+        float | None,
+        Flag(
+            help="Start no more runs after this many seconds. With --nemesis explore and no --time-limit, "
+            "the first runs are shortened if some profile would otherwise get none."
+        ),
+    ] = None
     runs: Annotated[int | None, Flag(help="Start at most this many runs.")] = None
     until_all_hit: Annotated[
         bool, Flag("--until-all-hit", help="Start no more runs once every crash point that was seen has been hit.")
@@ -140,12 +146,11 @@ def campaign_command(
     flag_values["system"] = choose_system(flag_values["system"], compose)
     options = _drop_unset(axes=_parse_axes(flag_values), **build_dataclass(PlanOptions, flag_values).to_plan_table())
     gate_runner = _create_gate_runner(build_dataclass(GateOptions, flag_values), gate, options, terminal)
-    if gate_runner is not None and not dry_run:
-        gate_runner.remove_reports()
     if not dry_run:
-        prepare_archive(archive, flag_values["to"])
+        _prepare_outputs(gate_runner, archive, flag_values["to"])
+    may_shorten = engine != "dask"  # it queues runs, for a number of workers that may change
     if resume:
-        campaign, definition, loaded_plan = _load_campaign_to_resume(store, plan, options, shard_spec)
+        campaign, loaded_plan = _load_campaign_to_resume(store, plan, options, shard_spec)
         executor = _create_executor(engine, scheduler, loaded_plan, terminal)
         _prune_store(campaign.store, loaded_plan, terminal, campaign)
     else:
@@ -153,16 +158,16 @@ def campaign_command(
 
         loaded_plan = load_plan(plan, options)
         if dry_run:
-            _print_dry_run(loaded_plan, store, shard_spec, terminal)
+            _print_dry_run(loaded_plan, store, shard_spec, may_shorten, terminal)
             return
         executor = _create_executor(engine, scheduler, loaded_plan, terminal)
         _prune_store(store, loaded_plan, terminal)
-        campaign, definition = _create_campaign(store, loaded_plan, shard_spec, terminal)
+        campaign = _create_campaign(store, loaded_plan, shard_spec, terminal)
     with (
         _archive_if_stopped(campaign, archive, terminal),
         nullcontext() if resume else _remove_if_start_fails(campaign),
     ):
-        summary = _run_campaign(campaign, definition, loaded_plan, executor, on_failure, gate_runner, terminal)
+        summary = _run_campaign(campaign, loaded_plan, executor, may_shorten, on_failure, gate_runner, terminal)
     _prune_store(campaign.store, loaded_plan, terminal, campaign)
     raise Exit(_report_results(campaign, summary, gate_runner, loaded_plan.gate, archive, terminal))
 
@@ -201,6 +206,12 @@ def _create_gate_runner(
     return GateRunner(gate_options, terminal)
 
 
+def _prepare_outputs(gate_runner: GateRunner | None, archive: Path | None, reports: Path | None) -> None:
+    if gate_runner is not None:
+        gate_runner.remove_reports()
+    prepare_archive(archive, reports)
+
+
 def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignDirectory | None = None) -> None:
     """Prune the store to the plan's budget. The `current` campaign is kept, even if another one is newer.
 
@@ -217,14 +228,10 @@ def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignD
         terminal.best_effort(f"pruning {store}", step)
 
 
-def _create_campaign(
-    store: Path, plan: Plan, shard_spec: tuple[int, int], terminal: Terminal
-) -> tuple[CampaignDirectory, Definition]:
+def _create_campaign(store: Path, plan: Plan, shard_spec: tuple[int, int], terminal: Terminal) -> CampaignDirectory:
     from splitbrain.harness.campaign.create import create_campaign
 
-    campaign = create_campaign(store, plan, shard_spec, terminal.say)
-    with _remove_if_start_fails(campaign):
-        return campaign, campaign.definition()
+    return create_campaign(store, plan, shard_spec, terminal.say)
 
 
 def _load_campaign_to_resume(
@@ -232,11 +239,11 @@ def _load_campaign_to_resume(
     path: Path | None,
     options: dict[str, Any],
     shard_spec: tuple[int, int],
-) -> tuple[CampaignDirectory, Definition, Plan]:
+) -> tuple[CampaignDirectory, Plan]:
     """Return the campaign to resume: the one named, the latest of the given plan or name, or the latest of all.
 
-    Its definition and its plan with `options` applied are returned too. Raises `UsageError` if the plan has changed, if
-    it is an incomplete merged campaign, or if it runs custom code that the user has not named.
+    Its plan with `options` applied is returned too. Raises `UsageError` if the plan has changed, if it is
+    an incomplete merged campaign, or if it runs custom code that the user has not named.
     """
     from splitbrain.harness.campaign.find import (
         find_campaign,
@@ -261,7 +268,7 @@ def _load_campaign_to_resume(
     require_resumable(campaign)
     user_plan = plan if path is not None and path.is_file() else load_plan(None, {"seeds": {"count": 1}, **options})
     _require_trusted_code(definition, user_plan)
-    return campaign, definition, plan
+    return campaign, plan
 
 
 def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
@@ -297,6 +304,8 @@ def _create_executor(name: str, scheduler: str | None, plan: Plan, terminal: Ter
 
     if plan.jobs > 1:
         terminal.say("--jobs has no effect with dask, where each thread of a worker takes one run")
+    if plan.has_open_time_limit and plan.budget.wall_s is not None:
+        terminal.say("with dask, runs are not shortened to fit --wall; give --time-limit if profiles are missed")
     terminal.say(f"connecting to the scheduler at {scheduler}")
     return connect(scheduler, keep_all_files=plan.keep.valid != "failures", say=terminal.say)
 
@@ -325,9 +334,9 @@ def _archive_if_stopped(campaign: CampaignDirectory, archive: Path | None, termi
 
 def _run_campaign(
     campaign: CampaignDirectory,
-    definition: Definition,
     plan: Plan,
     executor: Executor,
+    may_shorten: bool,
     on_failure: str | None,
     gate_runner: GateRunner | None,
     terminal: Terminal,
@@ -344,11 +353,12 @@ def _run_campaign(
     from splitbrain.harness.commands.console.progress import CampaignProgress
     from splitbrain.harness.report.campaign.files import write_campaign_reports
 
+    definition = campaign.definition()
     with campaign.hold_lock(), CampaignProgress(campaign.name, wall_s=plan.budget.wall_s) as progress:
         build_shared_images({cell.system for cell in definition.cells if cell.env == "docker"}, progress.say)
         try:
             hook = FailureHook(campaign.store, on_failure)
-            summary = CampaignRunner(campaign, plan, executor, progress, hook).run()
+            summary = CampaignRunner(campaign, plan, executor, progress, hook, may_shorten=may_shorten).run()
             if summary.counts["invalid"] and not os.environ.get("SPLITBRAIN_NO_SHRINK"):
                 accepted = gate_runner.accepted if gate_runner else EMPTY_BASELINE
                 terminal.best_effort("shrinking", lambda: shrink_failures(campaign, plan, accepted, progress.say))
@@ -399,11 +409,11 @@ def _print_schema() -> None:
     Terminal(json=True).pretty_json(msgspec.json.encode(Plan.model_json_schema()))
 
 
-def _print_dry_run(plan: Plan, store: Path, shard_spec: tuple[int, int], terminal: Terminal) -> None:
+def _print_dry_run(plan: Plan, store: Path, shard_spec: tuple[int, int], may_shorten: bool, terminal: Terminal) -> None:
     """Print the estimated duration of the plan, without running it."""
     from splitbrain.harness.campaign.estimate import estimate_campaign
 
-    estimate = estimate_campaign(plan, store, shard_spec)
+    estimate = estimate_campaign(plan, store, shard_spec, may_shorten)
     if terminal.json:
         terminal.document(estimate)
     else:

@@ -269,7 +269,7 @@ class Catalogue:
         return sorted(by_folder.values(), key=lambda campaign: (-campaign.began, campaign.name))
 
     @_rebuild_if_broken
-    def _list_latest_failures(self, limit: int) -> list[Row]:
+    def list_latest_failures(self, limit: int) -> list[Row]:
         """Return up to `limit` invalid or crashed runs that are the latest of their cell and seed, newest first."""
         query = """
             SELECT row FROM (
@@ -291,7 +291,7 @@ class Catalogue:
         """
         tests = []
         known = set[object]()
-        for row in filter(is_wanted, self._list_latest_failures(limit)):
+        for row in filter(is_wanted, self.list_latest_failures(limit)):
             if is_exploring(row.cell.nemesis):
                 kinds = {(row.cell.tested, row.ended, signature) for signature in row.failures or [None]}
                 if kinds <= known:

@@ -7,14 +7,14 @@ slow to import.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 
 from splitbrain.harness.definition.test import MAX_SEED
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import WORD, Count, Timestamp
-from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.stored_runs.jobs import Cell, Turn
 from splitbrain.harness.stored_runs.legacy import is_legacy_record, upgrade_cell, upgrade_text
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.version import VERSION
@@ -34,6 +34,14 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     began: Timestamp
     version: str = VERSION
     names_faults: bool = False
+    turn: Turn | None = None
+
+    def to_options(self) -> dict[str, Any]:
+        """Return the options of `splitbrain run` for this run, except its seed."""
+        options = self.cell.to_options(self.names_faults)
+        if self.turn and self.turn.is_shortened:
+            options["time_limit"] = self.turn.time_limit_s
+        return options
 
 
 def load_assignment(run: Path) -> Assignment:

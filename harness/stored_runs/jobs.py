@@ -24,7 +24,7 @@ from splitbrain.harness.definition.options import (
 )
 from splitbrain.harness.nemesis.option import DEFAULT
 from splitbrain.harness.nodes.timeouts import Timeouts
-from splitbrain.harness.safety.untrusted import Integer
+from splitbrain.harness.safety.untrusted import Integer, Seconds, Word
 
 
 class Cell(Settings, frozen=True, kw_only=True, order=True):
@@ -79,6 +79,30 @@ class Job(msgspec.Struct, frozen=True):
     def key(self) -> str:
         """The job's number and seed, such as `003-17`, which name its run directory."""
         return f"{self.number:03d}-{self.seed}"
+
+
+class Rotation(msgspec.Struct, frozen=True):
+    """The profiles that a cell should have had: those that are `planned` in its shard, and those that no seed has.
+
+    `actions` are the operators' actions that are possible in the cell.
+    """
+
+    planned: tuple[Word, ...]
+    unseeded: tuple[Word, ...] = ()
+    actions: tuple[Word, ...] = ()
+
+
+class Turn(msgspec.Struct, frozen=True):
+    """A run's part in the first rotation of its campaign (`campaign.rotation`).
+
+    If the run `is_shortened`, it gets `time_limit_s` as an option, although its cell has no time limit. `profile` and
+    `rotation` are None in a cell that does not explore.
+    """
+
+    profile: Word | None
+    time_limit_s: Seconds
+    is_shortened: bool = False
+    rotation: Rotation | None = None
 
 
 def parse_run_command(command: str) -> tuple[Cell, int] | None:

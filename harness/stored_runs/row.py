@@ -17,7 +17,7 @@ from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.safety.untrusted import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
 from splitbrain.harness.stored_runs import legacy_messages
-from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.stored_runs.jobs import Cell, Turn
 
 
 class Outcome(StrEnum):
@@ -70,6 +70,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """The summary of one run.
 
     - `run` is the run's directory relative to the store, and `began` is in seconds since the epoch.
+    - `turn` is set for the runs of a campaign's first rotation.
     - `ended` is how the process ended: `ended` (with results), `crash`, `out of time`, `out of memory`, `refused` or
       `interrupted`. It is empty for an incomplete run.
     - `signatures` are the signatures of all violations, and `signature` is the first of them.
@@ -96,6 +97,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     job: Word | None = None
     cell: Cell
     seed: Integer | None
+    turn: Turn | None = None
     verdict: Outcome
     ended: str = "ended"
     reason: str
@@ -170,6 +172,11 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         if self.may_have_lost_violation is None:
             return legacy_messages.may_have_lost_violation(self.reason)
         return self.may_have_lost_violation
+
+    @property
+    def shortened_to_s(self) -> float | None:
+        """The run's time limit, if its campaign has shortened it."""
+        return self.turn.time_limit_s if self.turn and self.turn.is_shortened else None
 
     @property
     def cell_and_seed(self) -> tuple[Cell, int | None]:

@@ -139,6 +139,7 @@ def build_row(
         job=assignment.job,
         cell=assignment.cell,
         seed=assignment.seed,
+        turn=assignment.turn,
         verdict=verdict,
         ended=ended,
         reason=reason,
@@ -290,6 +291,9 @@ def _compare_with_assignment(row: Row, assignment: Assignment) -> str | None:
     for name in ("campaign", "job", "cell", "seed", "began"):
         if getattr(row, name) != getattr(assignment, name):
             return f"row.json belongs to another run: its {name} differs from job.json"
+    # An earlier release drops the turn when it rewrites a row.
+    if row.turn not in (None, assignment.turn):
+        return "row.json belongs to another run: its turn differs from job.json"
     return None
 
 

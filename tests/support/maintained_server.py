@@ -1,6 +1,7 @@
 """Sets in a log, which is rewritten on request, at SIGTERM, and in the first start of the second version.
 
-The arguments are the port, the occasion on which the rewrite is not atomic, and the version.
+The arguments are the port, the occasion on which the rewrite is not atomic, and the version. With the occasion
+`forget`, a compaction loses all data even without a crash.
 """
 
 import json
@@ -32,6 +33,8 @@ def serve(method, key=None, element=None):
     if method == "schedule":
         threading.Timer(0.3, rewrite, [method]).start()
     with lock:
+        if method == "compact" and BUG == "forget":
+            entries.clear()
         if method == "add":
             with LOG.open("a") as log:
                 log.write(json.dumps([key, element]) + "\n")

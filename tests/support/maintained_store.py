@@ -71,7 +71,7 @@ class Refused(Fault):
 
 class Maintained(System):
     workloads = ("set",)
-    settings = {"bug": ("none", "compact", "schedule", "backup", "shutdown", "upgrade")}  # noqa: RUF012
+    settings = {"bug": ("none", "compact", "schedule", "backup", "shutdown", "upgrade", "forget")}  # noqa: RUF012
     faults = (Compact, Schedule, Bounce, Backup, Offline, Broken, Refused)
     exclude_faults = ("disk", "backup", "offline", "broken", "refused")  # the server syncs nothing
     operation_timeout_s = 5

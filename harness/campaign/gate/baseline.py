@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from splitbrain.harness.campaign.missed import MISSED_PROFILES
 from splitbrain.harness.campaign.warnings import list_warnings
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.options import hide_option
@@ -148,6 +149,7 @@ class Baseline(msgspec.Struct, frozen=True):
     then also accepts the others. Unless the file `names_dirty_reads`, an entry for a loss also accepts dirty reads.
     Unless it has `exact_signatures`, an entry also accepts a failure to which earlier releases gave its signature.
     Unless it `hides_secrets`, an entry may have a secret itself where a failure has the secret's name.
+    Unless it `knows_missed_profiles`, it accepts the note about them, which its release could not have listed.
     """
 
     baseline: Integer
@@ -158,6 +160,7 @@ class Baseline(msgspec.Struct, frozen=True):
     exact_signatures: bool = False
     warnings: Sequence[AcceptedWarning] = ()
     hides_secrets: bool = False
+    knows_missed_profiles: bool = False
 
     def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
         """Return the entries that accept the failure of `row` with this signature.
@@ -206,6 +209,11 @@ class Baseline(msgspec.Struct, frozen=True):
         return all(any(not entry.is_legacy for entry in self.find(row, failure)) for failure in row.failures)
 
     def accepts_warning(self, row: Row, warning: WarningRow) -> bool:
+        """Return whether the baseline accepts this warning of the run."""
+        is_newer_than_file = warning.name == MISSED_PROFILES and not self.knows_missed_profiles
+        return is_newer_than_file or self.lists_warning(row, warning)
+
+    def lists_warning(self, row: Row, warning: WarningRow) -> bool:
         """Return whether any entry accepts this warning of the run."""
         return any(entry.accepts(row, warning) for entry in self.warnings)
 
@@ -237,7 +245,14 @@ def _list_former_signatures(row: Row, signature: Signature) -> list[Signature]:
     return former
 
 
-EMPTY_BASELINE = Baseline(SCHEMA, every_check=True, names_dirty_reads=True, exact_signatures=True, hides_secrets=True)
+EMPTY_BASELINE = Baseline(
+    SCHEMA,
+    every_check=True,
+    names_dirty_reads=True,
+    exact_signatures=True,
+    hides_secrets=True,
+    knows_missed_profiles=True,
+)
 
 
 def read_baseline(path: Path) -> Baseline:
@@ -298,7 +313,7 @@ def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_B
 
 
 def _accept_warnings(rows: Sequence[Row], previous: Baseline) -> list[AcceptedWarning]:
-    new = [(row, warning) for row, warning in list_warnings(rows) if not previous.accepts_warning(row, warning)]
+    new = [(row, warning) for row, warning in list_warnings(rows) if not previous.lists_warning(row, warning)]
     added = {AcceptedWarning(warning.name, warning.may_be_damage, Scope.from_cell(row.cell)) for row, warning in new}
     return sorted({*previous.warnings, *added}, key=str)
 

@@ -243,7 +243,7 @@ def run_task(task: Task, children: ChildProcesses) -> Row:
     A process that cannot be started is recorded as a crash.
     """
     assignment = task.assignment
-    arguments = [*to_arguments(assignment.cell.to_options(assignment.names_faults)), "--seed", str(assignment.seed)]
+    arguments = [*to_arguments(assignment.to_options()), "--seed", str(assignment.seed)]
     try:
         violation_marker.reserve(task.run)  # on a remote worker, the directory does not have it yet
         process_exit = run_process(arguments, task.run, task.store, task.limits, children)
