@@ -1,14 +1,14 @@
-"""A campaign that explores begins with actions, names the profiles that it missed, and previews a short budget."""
+"""A campaign that explores orders its profiles, names those that it missed, and previews a short budget."""
 import json
 from pathlib import Path
 
 from kit import cli, cli_json, needs
 
-EXPLORE = ["--nodes", "3", "--nemesis", "explore", "--seeds", "1..100"]
+EXPLORE = ["--nodes", "3", "--nemesis", "explore,-points-actions", "--seeds", "2..100"]
 
 summary = cli_json("campaign", *EXPLORE, "--env", "sim", "--time-limit", "2", "--rate", "20", "--runs", "1")
 [run] = summary["runs"]
-assert run["profile"] == "points-actions"
+assert run["profile"] == "power"
 assert "shortened_to_s" not in run
 for name in ("job.json", "row.json"):
     needs(json.loads(Path(run["run"], name).read_text())["turn"], "profile", "time_limit_s", "is_shortened", "rotation")

@@ -111,7 +111,7 @@ def test_every_sweep_has_the_stress_settings_unless_the_user_says_otherwise():
 
 
 def test_a_rotation_begins_with_crashes_and_shortens_only_the_profiles_that_were_not_named():
-    tests = [explore(seed, time_limit=30.0) for seed in range(1, len(PROFILES) + 1)]
+    tests = [explore(seed, given=["time_limit"]) for seed in range(1, len(PROFILES) + 1)]
     assert {test.profile for test in tests[:5]} <= {"power", *POINT_PROFILES}
     assert {test.profile: test.time_limit_s for test in tests if test.time_limit_s != 30} == {"load": 15, "mix": 15}
     assert {test.as_requested.time_limit_s for test in tests} == {30}
