@@ -283,7 +283,7 @@ def list_public_members(cls: type) -> set[str]:
 def test_the_shared_classes_grow_only_by_decision():
     """Before you raise a count, consider a function, or a small protocol that only some classes implement."""
     counts = {cls: len(list_public_members(cls)) for cls in (System, Environment, Fault)}
-    assert counts == {System: 82, Environment: 79, Fault: 44}
+    assert counts == {System: 82, Environment: 79, Fault: 46}
 
 
 def test_shrinking_knows_nothing_of_the_command_line():
@@ -502,7 +502,7 @@ def test_code_asks_for_a_behaviour_and_never_for_a_revision():
         *("definition/builder.py:collect_run_options", "stored_runs/run.py:_state_revision"),
         *("report/regression.py:_format_marker_arguments", "testing/run.py:how_to_repeat"),
         # Advice.
-        *("definition/profiles.py:find_obstacle", "pytest_plugin.py:_advise_on_revision"),
+        *("definition/profiles.py:find_crash_obstacle", "pytest_plugin.py:_advise_on_revision"),
         *("run/preload.py:preload_keys", "run/operations/data.py:list_data_warnings"),
         *("run/operations/data.py:_advise_on_revision", "run/operations/data.py:list_ignored_attributes"),
     }

@@ -8,7 +8,15 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from splitbrain.harness.campaign.missed import list_missed_gaps
-from splitbrain.harness.checks.exercised import OMISSIONS, PointRow, list_coverage_gaps, rank_points, sum_point_rows
+from splitbrain.harness.checks.exercised import (
+    OMISSIONS,
+    PairRow,
+    PointRow,
+    list_coverage_gaps,
+    rank_points,
+    sum_pair_rows,
+    sum_point_rows,
+)
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.profiles import ELECTIONS, PROFILES
@@ -28,7 +36,7 @@ class SystemCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """What the runs of one system exercised.
 
     `failovers` is None if no run knew its leader, and `points` if none had the disk layer. `points_left` counts
-    those that were seen but not hit, and `profiles` counts runs.
+    those that were seen but not hit, and `profiles` counts runs. `conditions` has each action under each condition.
     """
 
     failovers: Count | None = None
@@ -36,6 +44,7 @@ class SystemCoverage(msgspec.Struct, frozen=True, kw_only=True):
     points: Sequence[PointRow] | None = None
     points_left: Count | None = None
     warnings: Mapping[str, str] = {}
+    conditions: Sequence[PairRow] = ()
 
 
 def measure_coverage(rows: Iterable[Row]) -> dict[str, SystemCoverage]:
@@ -59,6 +68,7 @@ def _measure_system(rows: Sequence[Row]) -> SystemCoverage:
         profiles=dict(sorted(profiles.items())),
         points=points,
         points_left=None if points is None else sum(not row.hit for row in points),
+        conditions=sum_pair_rows(pair for row in rows for pair in row.conditions)[:_MAX_POINTS],
         warnings=_sum_warnings(rows) | derive_warnings(list_common_gaps(rows)),
     )
 

@@ -49,8 +49,7 @@ from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, HISTORY_CHECK, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Gap
-from splitbrain.harness.nemesis.faults.custom import has_worked, list_calls
-from splitbrain.harness.nemesis.history import INTERRUPTED, recorded_faults
+from splitbrain.harness.nemesis.history import INTERRUPTED, has_worked, list_calls, recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.systems.checks import HasCaveats
 

@@ -24,7 +24,6 @@ from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.gaps import Effect, Gap, derive_skipped
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import ON
-from splitbrain.harness.nemesis.faults.custom import NO_WAIT, REPEAT
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault, list_alternatives
@@ -98,7 +97,8 @@ class Requests:
         test = self._test
         if not (test.profile and test.has_rounds and self._has_conditions):
             return False
-        return row.fault in profiles.CONDITION_KINDS or not {REPEAT, NO_WAIT}.isdisjoint(row.asked.split(":")[1:])
+        may_be_refused = not set(fault_type(row.fault).flags.values()).isdisjoint(row.asked.split(":")[1:])
+        return row.fault in profiles.CONDITION_KINDS or may_be_refused
 
     # -- the check
 

@@ -166,6 +166,8 @@ def describe_impossible(names: Sequence[str], situation: Situation) -> dict[str,
     for name in names:
         if obstacle := find_obstacle(name, situation):
             groups.setdefault(obstacle, []).append(name)
+        elif obstacle := find_crash_obstacle(name, situation):
+            groups.setdefault(obstacle, []).append(f"the crashes of {name}")
     every = ", ".join(POINT_PROFILES)
     return {f"profile {', '.join(group).replace(every, POINTS)}": obstacle for obstacle, group in groups.items()}
 

@@ -16,6 +16,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.harness.cluster.repetition import Calls
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.points import Point
 
@@ -41,6 +42,12 @@ _UNSEEN: Final = "unseen"
 
 INTERRUPTED: Final = "interrupted"
 """The key in evidence for the error of an action that failed while another fault was active."""
+
+RETURNED: Final = "returned"
+"""The key in the evidence of a custom fault for what `start` has returned at each node."""
+
+CALLS: Final = "calls"
+"""The key in the evidence of a custom fault for its `Calls` at each node, if the nodes may refuse them."""
 
 STILL_SERVED_BY: Final = "still_served_by"
 """The key in evidence for the processes that a fault missed, and that listen on the port of their node."""
@@ -161,6 +168,19 @@ def describe_missed_processes(evidence: Evidence) -> str:
     missed = evidence.get(STILL_SERVED_BY)
     entries = missed.items() if isinstance(missed, Mapping) else ()
     return "".join(f"the port of {node} is still served by {listeners}; " for node, listeners in entries)
+
+
+def list_calls(evidence: Evidence | None) -> list[Calls] | None:
+    """Return the calls at each node; None unless this is the evidence of a custom fault whose calls may be refused."""
+    try:
+        return list(msgspec.convert((evidence or {}).get(CALLS), dict[Node, Calls]).values())
+    except msgspec.ValidationError:
+        return None
+
+
+def has_worked(evidence: Evidence | None) -> bool:
+    """Return whether this is the evidence of a custom fault of which at least one call has worked."""
+    return RETURNED in (evidence or {}) or any(calls.worked for calls in list_calls(evidence) or ())
 
 
 def is_proved(evidence: Evidence | None) -> bool:

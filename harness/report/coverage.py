@@ -68,6 +68,7 @@ def describe_campaign_coverage(systems: Mapping[str, SystemCoverage]) -> list[Fa
     for system, coverage in systems.items():
         profiles = ", ".join(f"{runs} {name}" for name, runs in list(coverage.profiles.items())[:_MAX_PROFILES])
         own = [("profiles", short(profiles, _MAX_TEXT_LENGTH))] if profiles else []
+        own += describe_conditions(coverage.conditions)
         own += describe_coverage(None, coverage.failovers, coverage.points, {})
         facts += [(label, f"{system}: {text}" if len(systems) > 1 else text) for label, text in own]
     return facts
@@ -102,13 +103,13 @@ def build_condition_table(pairs: Sequence[PairRow], title: str = "Actions under 
     return Table(title, ("action", "condition", "episodes", "in the store"), rows)
 
 
-def build_point_tables(systems: Mapping[str, SystemCoverage]) -> list[Table]:
-    """Return a table for each system of a campaign that has crash points."""
-    return [
-        build_point_table(coverage.points, f"Crash points of {system}")
-        for system, coverage in systems.items()
-        if coverage.points
-    ]
+def build_coverage_tables(systems: Mapping[str, SystemCoverage]) -> list[Table]:
+    """Return the tables of each system of a campaign: its actions under conditions, and its crash points."""
+    tables = []
+    for system, coverage in systems.items():
+        tables.append(build_condition_table(coverage.conditions, f"Actions of {system} under conditions"))
+        tables.append(build_point_table(coverage.points, f"Crash points of {system}"))
+    return [table for table in tables if table.rows]
 
 
 def list_excuses(results: Results | SavedResults) -> list[Excuse]:

@@ -10,7 +10,13 @@ from splitbrain.checkers.models import name_promise
 from splitbrain.harness.campaign.coverage import sum_points
 from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.nemesis.impact import Effect, FaultRow
-from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines, list_excuses
+from splitbrain.harness.report.coverage import (
+    describe_conditions,
+    describe_coverage,
+    describe_excuses,
+    format_lines,
+    list_excuses,
+)
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.text import check_lines, render_error_lines
 from splitbrain.harness.safety.escape import short, terminal
@@ -103,7 +109,8 @@ def _render_coverage(row: Row, results: SavedResults | None) -> list[str]:
     points = results.points if results else sum_points([row])
     warnings = results.warnings if results else row.warnings
     excuses = describe_excuses(list_excuses(results) if results else ())
-    return format_lines([*excuses, *describe_coverage(row.profile, row.failovers, points, warnings)])
+    conditions = describe_conditions(results.conditions if results else row.conditions)
+    return format_lines([*excuses, *conditions, *describe_coverage(row.profile, row.failovers, points, warnings)])
 
 
 def _render_fault(fault: FaultRow) -> list[str]:

@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.checkers.metrics import Statistics
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.exercised import Request
+from splitbrain.harness.checks.exercised import PairRow, Request
 from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.failures.signature import Signature
@@ -84,6 +84,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     - `layers` names the faults for which the run asked for a layer, whether or not its machine could provide one.
     - `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
     - `points` is None without the disk layer, and `profile` without `--nemesis explore`.
+    - `conditions` has each action under each condition, if the run has swept them.
     - `requests` are those that happened or are required. It is None for runs of earlier releases, or without results.
     - `keeps` says which files remain after pruning: `all`, `results` or `row`.
     - `may_have_lost_violation` is None in rows of earlier releases, so read it through `may_hide_failure`.
@@ -132,6 +133,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     last_point: str | msgspec.UnsetType | None = msgspec.UNSET
     omissions: Mapping[str, str] | None = None
     warning_details: tuple[WarningRow, ...] = ()
+    conditions: tuple[PairRow, ...] = ()
 
     def list_warnings(self) -> Sequence[WarningRow]:
         """Return each kind of warning that the run has."""

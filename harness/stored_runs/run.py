@@ -20,7 +20,7 @@ from splitbrain.checkers.history.history import attach_wrong_clocks
 from splitbrain.checkers.models import TRANSACTION_MODELS
 from splitbrain.checkers.models.properties import WeakConsistency
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness.checks.exercised import PointRow, Request
+from splitbrain.harness.checks.exercised import PairRow, PointRow, Request
 from splitbrain.harness.checks.outcome import LogPosition
 from splitbrain.harness.cluster.ledger import LOGS, Excuse, list_wrong_clocks
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
@@ -132,6 +132,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     expects_failover: bool = False
     profile: Word | None = None
     points: Sequence[PointRow] | None = None
+    conditions: Sequence[PairRow] = ()
     warnings: Mapping[str, str] = {}
     omissions: Mapping[str, str] | None = None
     requests: Sequence[Request] | None = None

@@ -184,6 +184,7 @@ def _extract_coverage_fields(results: SavedResults) -> dict[str, Any]:
         "expects_failover": results.expects_failover,
         "profile": results.profile,
         "points": None if results.points is None else points,
+        "conditions": tuple(results.conditions[:MAX_ROW_POINTS]),
         "requests": requests,
         "warnings": results.warnings,
         "warning_details": results.warning_details,

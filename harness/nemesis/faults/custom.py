@@ -11,14 +11,14 @@ from functools import cache, partial
 from random import Random
 from typing import Final, Literal
 
-from msgspec import ValidationError, convert, to_builtins
+from msgspec import to_builtins
 
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.repetition import Calls
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.fault import About, NodeFault
-from splitbrain.harness.nemesis.history import Begun, Evidence
+from splitbrain.harness.nemesis.history import CALLS, RETURNED, Begun, Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 from splitbrain.harness.nodes.warnings import TEARDOWN
@@ -28,11 +28,6 @@ REPEAT: Final = "repeat"
 """The option with which `start` and `stop` are called at the nodes in turn, for as long as the fault is active."""
 NO_WAIT: Final = "no-wait"
 """The option with which `start` is called at a node that runs, even if the node is not ready."""
-
-_RETURNED = "returned"
-"""The key in the evidence for what `start` has returned at each node."""
-_CALLS = "calls"
-"""The key in the evidence for the `Calls` at each node. Only a fault with one of these options has it."""
 
 _ABANDONED_STOP_S = 10.0
 """How long `stop` is retried after Ctrl-C or an error, when the user is waiting for the run to end."""
@@ -76,16 +71,16 @@ class CustomInjection(Injection, frozen=True, omit_defaults=True):
             return self._count_calls(results)
         skipped = {node: str(result) for node, result in results.items() if isinstance(result, SkipFault)}
         returned = {node: result for node, result in results.items() if node not in skipped}
-        return {_RETURNED: returned, **({"skipped": skipped} if skipped else {})} if returned else None
+        return {RETURNED: returned, **({"skipped": skipped} if skipped else {})} if returned else None
 
     def _count_calls(self, results: Mapping[Node, object]) -> Evidence | None:
-        """Return the calls at each node as evidence. A refusal is evidence too; `list_calls` lets a check weigh it."""
+        """Return the calls at each node as evidence. A refusal is evidence too; the check `nemesis` weighs it."""
         calls = {node: _as_calls(result) for node, result in results.items()}
         made = {node: to_builtins(counts) for node, counts in calls.items() if counts != Calls()}
         if not made:
             return None
         returned = {node: results[node] for node in made if calls[node].worked and not self.repeats}
-        return {_CALLS: made, _RETURNED: returned} if returned else {_CALLS: made}
+        return {CALLS: made, RETURNED: returned} if returned else {CALLS: made}
 
     def undo_evidence(self, observed: Observations) -> Evidence:
         """Return the final counts, which include the call that was under way when the fault was to end."""
@@ -140,22 +135,9 @@ class CustomFault(NodeFault, frozen=True, kw_only=True):
         return CustomInjection(nodes, self.name, repeats=self.calls == REPEAT, waits=not self.skips_readiness)
 
 
-def list_calls(evidence: Evidence | None) -> list[Calls] | None:
-    """Return the calls at each node; None unless this is the evidence of a custom fault whose calls may be refused."""
-    try:
-        return list(convert((evidence or {}).get(_CALLS), dict[Node, Calls]).values())
-    except ValidationError:
-        return None
-
-
-def has_worked(evidence: Evidence | None) -> bool:
-    """Return whether this is the evidence of a custom fault of which at least one call has worked."""
-    return _RETURNED in (evidence or {}) or any(calls.worked for calls in list_calls(evidence) or ())
-
-
 def list_successful_nodes(call: Begun) -> list[Node]:
     """Return the nodes at which this call of a custom fault has worked."""
-    returned = (call.evidence or {}).get(_RETURNED)
+    returned = (call.evidence or {}).get(RETURNED)
     return list(returned) if isinstance(returned, Mapping) else []
 
 

@@ -25,7 +25,7 @@ from splitbrain.harness.report.campaign.markdown import (
 )
 from splitbrain.harness.report.campaign.page import render_campaign_page
 from splitbrain.harness.report.campaign.text import describe_versions
-from splitbrain.harness.report.coverage import build_point_tables, describe_campaign_coverage, format_notes
+from splitbrain.harness.report.coverage import build_coverage_tables, describe_campaign_coverage, format_notes
 from splitbrain.harness.report.stored_runs import read_drawn_settings
 from splitbrain.harness.safety.escape import markdown as escape
 from splitbrain.harness.store import replace_file
@@ -94,6 +94,6 @@ def render_campaign_report(
     if repeated:
         share = f"{100 * flaky / repeated:.1f} %"
         lines += render_section("Flaky", [f"{flaky} of {repeated} repeated runs had a different verdict ({share})."])
-    for table in build_point_tables(coverage):
+    for table in build_coverage_tables(coverage):
         lines += render_section(escape(table.title), render_table(table.columns, table.rows))
     return "\n".join(lines)

@@ -27,7 +27,7 @@ from splitbrain.harness.report.campaign.text import (
     list_findings,
 )
 from splitbrain.harness.report.campaign.warnings import build_warning_tables
-from splitbrain.harness.report.coverage import build_point_tables, describe_campaign_coverage, format_notes
+from splitbrain.harness.report.coverage import build_coverage_tables, describe_campaign_coverage, format_notes
 from splitbrain.harness.report.html import (
     Table,
     escape_html,
@@ -74,7 +74,7 @@ def render_campaign_page(history: CampaignHistory, link: Link | None = None, is_
     plan = completeness.definition.load_plan()
     decision = evaluate_gate(completeness.rows, plan.gate, planned=completeness.planned)
     summary = summarise(history.campaign, completeness.planned.runs, completeness.rows, completeness.planned.missing)
-    point_tables = map(render_table_section, build_point_tables(summary.coverage))
+    coverage_tables = map(render_table_section, build_coverage_tables(summary.coverage))
     return render_document(
         title=f"{history.campaign.name}: {summary.verdict}",
         verdict=summary.verdict,
@@ -82,7 +82,7 @@ def render_campaign_page(history: CampaignHistory, link: Link | None = None, is_
         sentence="" if decision.failures else f"{decision.statement[:1].upper()}{decision.statement[1:]}.",
         notes=[_describe_campaign(history, plan.name), *format_notes(describe_campaign_coverage(summary.coverage))],
         commands=[] if is_standalone else _suggest_commands(history),
-        main="".join([*_render_sections(history, decision, url_for), *point_tables]),
+        main="".join([*_render_sections(history, decision, url_for), *coverage_tables]),
         scripts=["copy"],
     )
 

@@ -31,8 +31,10 @@ from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.report.coverage import (
+    build_condition_table,
     build_excuse_table,
     build_point_table,
+    describe_conditions,
     describe_coverage,
     format_notes,
     list_excuses,
@@ -387,7 +389,8 @@ def _describe_test(counts: Mapping[Any, int], test: SavedTest) -> str:
 
 
 def _describe_coverage(results: SavedResults) -> list[str]:
-    return format_notes(describe_coverage(results.profile, results.failovers, results.points, results.warnings))
+    coverage = describe_coverage(results.profile, results.failovers, results.points, results.warnings)
+    return format_notes([*describe_conditions(results.conditions), *coverage])
 
 
 def _describe_simulation(results: SavedResults) -> list[str]:
@@ -487,6 +490,7 @@ def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod], p
         build_excuse_table(list_excuses(results)),
         _build_skip_table(results.requests or ()),
         _build_loss_table(results.fault_rows),
+        build_condition_table(results.conditions),
         build_point_table(results.points),
     ]
 

@@ -46,8 +46,8 @@ def test_consecutive_seeds_cover_all_profiles(first):
         ({"system": "nats"}, {"power", "points-errors"}),
         ({"nemesis": "explore,-disk"}, {"power", "points-errors"}),
         ({"system": "redis", "tuning": "failover=sentinel"}, set()),
-        ({"system": "raft", "env": "sim"}, set(POINT_PROFILES)),
-        ({"nemesis": "explore,-kill"}, {"power", "nested", *POINT_PROFILES}),
+        ({"system": "raft", "env": "sim"}, set(POINT_PROFILES) - {"points-actions"}),
+        ({"nemesis": "explore,-kill"}, {"power", "nested", *POINT_PROFILES} - {"points-actions"}),
         ({"nemesis": "explore,-partition,-pause"}, {"nested", "points-majority"}),
     ],
 )

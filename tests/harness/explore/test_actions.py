@@ -40,11 +40,11 @@ def define_test(system="etcd", nemesis="explore", seed=1, nodes=3, **options):
 def test_the_profile_has_the_actions_of_the_adapter_that_are_not_excluded(system, excluded, expected):
     test = define_test(system, f"explore:{ACTIONS}{excluded}")
     assert set(find_situation(test).actions) == set(expected.split())
-    others = {"partition", "pause", "kill", "restart", "disk"}
+    others = {"partition", "pause", "kill", "restart", "disk", "packets", "clock"}
     assert {spec.name for spec in test.nemesis} - others == set(expected.split())
 
 
-@pytest.mark.parametrize("more", ["-shutdown,-rewrite-log", "-kill", "membership", "rewrite-log:all"])
+@pytest.mark.parametrize("more", ["-shutdown,-rewrite-log", "membership", "rewrite-log:all"])
 def test_what_the_profile_cannot_do_is_refused(more):
     with pytest.raises(UsageError):
         define_test("redis", f"explore:{ACTIONS},{more}")

@@ -344,7 +344,7 @@ class FakeController:
         self.error = error
         self.calls = []
 
-    async def begin(self, fault, recorded, announce, trigger, background=None):
+    async def begin(self, fault, recorded, announce, trigger, background=None, note_wait=None):
         return self._called(Begun(), "begin", fault, recorded)
 
     async def end(self, name, announce, *, only_if_proved=False):
