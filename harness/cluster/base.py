@@ -82,6 +82,8 @@ class Cluster(LiveNodes):
         self.damaged = DamagedNodes(self, self.members)
         self.helpers = HelperLinks(self, self.members)
         self.custom_faults = CustomFaults(self)
+        self._doubt_at_deadline: str | None = None
+        """Why `after_start` may be the reason that the latest `wait_healthy` has failed. It may succeed later."""
 
     async def observe(self, asked: Sequence[Node] | None = None) -> ClusterObservation:
         """Return an observation of all nodes, with the status of those in `asked` (all by default) that are running.
@@ -119,6 +121,7 @@ class Cluster(LiveNodes):
                     if isinstance(environment, Deployment) and environment.abandon_jobs():
                         continue
                     details = [diagnosis or problem]
+                    details += await self._describe_unfinished_hook()
                     if diagnose is None:
                         details += await self._describe_first_wrong_address()
                     details += await self.describe_last_output(environment.nodes, "last printed")
@@ -146,7 +149,10 @@ class Cluster(LiveNodes):
         """Query all nodes once, and return why the cluster is not healthy, or None if it is."""
         self.leadership = Leadership()  # while a cluster forms, every node may lead for a moment
         unready = await self.environment.continue_startup(self.start)
-        return unready or self.system.problem(self.environment.nodes, await self.statuses())
+        problem = unready or self.system.problem(self.environment.nodes, await self.statuses())
+        if problem is None and await self._describe_unfinished_hook():  # the adapter's own `problem` may allow that
+            return "a node is not ready"
+        return problem
 
     async def wait_healthy(self, limit_s: float) -> Problem | None:
         """Wait until the cluster is healthy and every node has caught up with the leader's log.
@@ -161,6 +167,7 @@ class Cluster(LiveNodes):
         next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
         damaged = self.damaged
         patient_until_ns = self.environment.now_ns() + int(PATIENCE_S * 1e9)
+        self._doubt_at_deadline = None
 
         def find_problem(absent: Collection[Node]) -> str | None:
             damaged.absent = absent
@@ -189,10 +196,23 @@ class Cluster(LiveNodes):
                 if not is_restarting and lost and self._needs(lost, statuses):
                     deadline_ns = 0
             if self.environment.now_ns() >= deadline_ns:
-                return Problem.combine(
-                    [problem, *await self._describe_exits(), *await self._describe_status_timeouts()]
-                )
+                self._doubt_at_deadline = await self._find_hook_doubt()
+                details = [*await self._describe_exits(), *await self._describe_status_timeouts()]
+                return Problem.combine([problem, *details, *await self._describe_unfinished_hook()])
             await self.environment.sleep(_POLL_S)
+
+    async def note_hook_doubt(self, since_ns: int) -> None:
+        """After an examination has failed, note in the ledger if the adapter's `after_start` may be the reason."""
+        self.ledger.doubt_recovery(await self._find_hook_doubt() or self._doubt_at_deadline, since_ns)
+
+    async def _find_hook_doubt(self) -> str | None:
+        required = [node for node in self.list_required() if node not in self.damaged.absent]
+        return await self.start_hooks.find_doubt(required)
+
+    async def _describe_unfinished_hook(self) -> list[Problem]:
+        """Return a hint if `after_start` has not succeeded on some node. It has no rule, so it changes no signature."""
+        description = await self.start_hooks.describe_unfinished()
+        return [Problem(description, rule="")] if description else []
 
     def list_required(self) -> list[Node]:
         """Return the nodes that should run: no fault keeps them down, or excuses them from recovering."""

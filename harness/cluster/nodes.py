@@ -11,7 +11,16 @@ from splitbrain.harness.cluster.crash_gate import CrashGate
 from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import KILLED, PAUSED, SHUT_DOWN, UPGRADED, DisruptionLedger
-from splitbrain.harness.environments.base import Capability, Environment, Node, NodeObservation, Programs, Shutdown
+from splitbrain.harness.cluster.start_hooks import StartHooks
+from splitbrain.harness.environments.base import (
+    Capability,
+    Deployment,
+    Environment,
+    Node,
+    NodeObservation,
+    Programs,
+    Shutdown,
+)
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.warnings import SHUTDOWN
 from splitbrain.harness.systems.base import NodeStatus, System
@@ -40,6 +49,7 @@ class LiveNodes:
         self.list_unreachable: Callable[[], Collection[Node]] = tuple
         """Returns the nodes to which a fault drops packets. Those of the harness must not count as its evidence."""
         self.crash_gate = CrashGate(environment)
+        self.start_hooks = StartHooks(environment, system, self.exits)
         self._shut_down: set[Node] = set()
         """The nodes that were told to stop gracefully, and have not been started since."""
         self._paused: dict[Node, str] = {}
@@ -69,7 +79,13 @@ class LiveNodes:
 
     async def setup(self) -> None:
         """Create the nodes, and start them for the first time. The ledger must account for every later start."""
-        await self.environment.setup()
+        if isinstance(self.environment, Deployment):
+            # Its setup waits for the health of a node on which another depends, and that may take the hook.
+            self.start_hooks.begin()
+            await self.environment.setup()
+        else:
+            await self.environment.setup()
+            self.start_hooks.begin()
         self._counts_after_setup = await self._count_processes()
 
     async def start(self, node: Node) -> None:
@@ -226,9 +242,14 @@ class LiveNodes:
             self._is_quiet = False
 
     async def statuses(self, nodes: Sequence[Node] | None = None) -> dict[Node, NodeStatus]:
-        """Return the status of each node that answers, out of `nodes` or of all. They are asked concurrently."""
+        """Return the status of each node that answers, out of `nodes` or of all. They are asked concurrently.
+
+        A node is not asked until `after_start` has succeeded for its process.
+        """
 
         async def ask(node: Node) -> NodeStatus | None:
+            if not await self.start_hooks.has_succeeded(node):
+                return None
             connections = self.environment.admin_connections
             system = self.system
             return await connections.call_adapter(system.ask_status, connections, node, system.status_timeout_s)

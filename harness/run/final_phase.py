@@ -123,7 +123,11 @@ class FinalPhase:
     async def examine_under_lasting_faults(self) -> None:
         """If the test has lasting faults, leave only them active, and examine the cluster."""
         if await leave_only_lasting_faults(self._session, self._actors):
-            self._observations.recoveries.append(await examine_under_lasting_faults(self._create_subject()))
+            began_ns = self._session.environment.now_ns()
+            recovery = await examine_under_lasting_faults(self._create_subject())
+            self._observations.recoveries.append(recovery)
+            if recovery.findings.failures:
+                await self._cluster.note_hook_doubt(began_ns)
 
     async def heal(self) -> None:
         self._healing = await heal(self._session, self._actors)
@@ -151,6 +155,8 @@ class FinalPhase:
         self._has_spared_old_keys = subject.spares_old_keys
         observations.recoveries.append(recovery)
         self._exits_before_last_read = len(self._cluster.exits.seen)
+        if not recovery.findings.has_passed:
+            await self._cluster.note_hook_doubt(recovery.began_ns)
         # This is asked every time, since systemd forgets an exit when the closing restart starts the node.
         killed = await monitors.describe_external_kills(self._cluster)
         self._session.record_untested(RECOVERY, killed, explains=[RECOVERY])

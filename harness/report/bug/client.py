@@ -16,9 +16,10 @@ from splitbrain.harness.nodes.location import to_argv
 from splitbrain.harness.nodes.timeouts import Timeouts
 from splitbrain.harness.report.bug.launch import SOURCE_SUFFIXES, Draft, Launch
 from splitbrain.harness.report.bug.support.clients import ANY_KEY, Call
-from splitbrain.harness.systems import builtin
 from splitbrain.harness.systems.commands import ask_adapter
 from splitbrain.harness.systems.program import digest_files
+from splitbrain.harness.systems.start_hook import has_start_hook
+from splitbrain.harness.systems.support import extends_built_in
 
 _FOLDER = "adapter"
 _ATTRIBUTES = (
@@ -34,6 +35,7 @@ class ReportClient(NamedTuple):
     `settings` are for `support.clients.create_clients`, and `calls` are the calls that this client can make.
 
     `commands` has each node's calls of `ask_with`. The shell commands in `preparation` complete the copied files.
+    A `doubt` says why the nodes may answer differently than in the test.
     """
 
     settings: Mapping[str, object]
@@ -41,6 +43,7 @@ class ReportClient(NamedTuple):
     commands: Mapping[str, Sequence[Sequence[str]]] = {}
     preparation: Sequence[str] = ()
     notes: Sequence[str] = ()
+    doubt: str | None = None
 
 
 class ClientWriter:
@@ -55,6 +58,24 @@ class ClientWriter:
 
     def write(self, calls: Sequence[Call], program: ClientCommand | None, needs_updates: bool) -> ReportClient:
         """Return the best client for the calls. Unless it `needs_updates`, one that only reads is as good."""
+        client = self._choose_client(calls, program, needs_updates)
+        return self._add_start_hook(client) if has_start_hook(self._system) else client
+
+    def _add_start_hook(self, client: ReportClient) -> ReportClient:
+        """Return the client with a copy of the adapter, through which the script calls `after_start`."""
+        if extends_built_in(type(self._system)):
+            note = "The test called the adapter's `after_start` after each start of a node. The script cannot do that."
+            return client._replace(notes=[*client.notes, note], doubt="this script cannot call `after_start`")
+        settings = {**client.settings, "calls_after_start": True}
+        preparation = [*client.preparation]
+        if client.settings["kind"] != "adapter":
+            source_settings, commands = self._copy_adapter_source()
+            settings |= source_settings
+            preparation += commands
+        note = f"Like the test, the script calls `after_start` in `{_FOLDER}/{settings['file']}` for each node."
+        return client._replace(settings=settings, preparation=preparation, notes=[*client.notes, note])
+
+    def _choose_client(self, calls: Sequence[Call], program: ClientCommand | None, needs_updates: bool) -> ReportClient:
         reads = [call for call in calls if call.form != "update"]
         command = self._ask_read_commands(reads, program) if reads else None
         is_plain_read = calls[0].method in ("read", "scan") and (len(reads) == len(calls) or not needs_updates)
@@ -111,15 +132,18 @@ class ClientWriter:
 
     def _copy_adapter(self, calls: Sequence[Call]) -> ReportClient | None:
         """Copy the adapter, unless it builds on a built-in one, which the reader does not have."""
-        cls = type(self._system)
-        built_in = [base for base in cls.__mro__ if base.__module__.startswith(builtin.__name__)]
-        if built_in or not self._is_own("client"):
+        if extends_built_in(type(self._system)) or not self._is_own("client"):
             return None
+        settings, preparation = self._copy_adapter_source()
+        return ReportClient({"kind": "adapter", **settings}, calls, preparation=preparation)
+
+    def _copy_adapter_source(self) -> tuple[dict[str, object], list[str]]:
+        """Return the settings with which the script loads the copy, and the shell commands that complete it."""
+        cls = type(self._system)
         source = Path(inspect.getfile(cls))
         preparation = self._copy_files([*_list_modules(source), *self._list_node_files(source.parent)], source.parent)
         attributes = {name: getattr(self._system, name, None) for name in _ATTRIBUTES}
-        settings = {"kind": "adapter", "file": source.name, "class": cls.__name__, "attributes": attributes}
-        return ReportClient(settings, calls, preparation=preparation)
+        return {"file": source.name, "class": cls.__name__, "attributes": attributes}, preparation
 
     def _list_node_files(self, directory: Path) -> list[Path]:
         """Return the files beside the adapter that a node gets as they are. It may read them when it is imported."""

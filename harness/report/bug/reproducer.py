@@ -54,10 +54,10 @@ def write_reproducer(draft: Draft, restart: Restart, symptom: Symptom) -> Script
     Raises `NoScriptError`, OSError, and `UsageError` for an error in the adapter.
     """
     launch = _choose_launcher(draft.system)(draft, restart)
-    if not symptom.is_fatal:
-        symptom = symptom._replace(doubt=symptom.doubt or launch.doubt)
     writer = ClientWriter(draft, launch)
     client = writer.write(symptom.calls, draft.test.client_command, needs_updates=bool(symptom.silent))
+    if not symptom.is_fatal:
+        symptom = symptom._replace(doubt=symptom.doubt or launch.doubt or client.doubt)
     if client.settings["kind"] == "command":
         symptom = symptom._replace(error=None)  # it does not use the words of the test's client
     if symptom.silent and client.calls != symptom.calls:

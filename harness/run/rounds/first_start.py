@@ -107,6 +107,7 @@ class CrashedStart(_FirstStart):
         if failure is None:
             return True
         session.observations.recoveries.append(failure)
+        await session.cluster.note_hook_doubt(since_ns=0)
         for name, reason in skipped.items():  # a cluster that forms selects its faults again
             session.record_skipped(name, reason)
         self._record_round(self._crash)

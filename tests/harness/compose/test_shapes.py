@@ -56,6 +56,28 @@ def play(directory, *steps):
 
 # -- what `docker compose up` would start
 
+UNSEALING = """
+from splitbrain import ComposeSystem
+
+class Unsealing(ComposeSystem):
+    compose = "compose.yml"
+
+    def after_start(self, node, nodes):
+        node.run("ss -ltn | grep -q :700 && touch /tmp/unsealed")
+"""
+
+
+@pytest.mark.rotated
+def test_after_start_makes_a_node_healthy_on_which_another_depends(tmp_path):
+    check = {"test": ["CMD-SHELL", "test -e /tmp/unsealed"], "interval": "1s", "retries": 60}
+    variables = {"DATA": "/data", "FORMED": "/tmp/unsealed"}
+    first = server("rm -f /tmp/unsealed", ["/data"], variables, healthcheck=check)
+    second = server(variables={"PRIMARY": "a:7000"}, depends_on={"a": {"condition": "service_healthy"}})
+    write(tmp_path, {"a": first, "b": second}, nodes=("a", "b"))
+    (tmp_path / "kv.py").write_text(UNSEALING)
+    faults = ("--nemesis", "kill:all", "--interval", 2, "--time-limit", 5)
+    assert run_for_results(tmp_path, "--system", "kv.py", "--seed", 1, *faults)["verdict"] == "valid"
+
 
 @pytest.mark.rotated
 def test_several_files_are_merged_also_in_a_replay(tmp_path):

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from .answers import Answer, Expectation
-from .clients import STATE, STATUS, Call, CannotAskError, Client, Node, create_clients
+from .clients import STATE, STATUS, Call, CannotAskError, Client, Node, StartHook, create_clients
 
 NOT_REPRODUCED = 0
 REPRODUCED = 1
@@ -30,7 +30,8 @@ _MAX_LOG_BYTES = 1 << 20
 _QUOTED_LINES = 12
 _MAX_FATAL_LINES = 60
 _MAX_LISTED_PROBLEMS = 5
-_KINDS_OF_ERROR = ("(?i)timed out|timeout|deadline", "(?i)refused|Errno 111")
+_REFUSED = "(?i)refused|Errno 111"
+_KINDS_OF_ERROR = ("(?i)timed out|timeout|deadline", _REFUSED)
 """Each library has its own words for these."""
 _DATE_WORDS = "Mon Tue Wed Thu Fri Sat Sun Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec AM PM UTC"
 
@@ -94,7 +95,25 @@ class Observer:
         self.cannot_ask = False
         self._pending: tuple[Call, float] | None = None
 
-    def keep_asking(self, client: Client, calls: Sequence[Call]) -> None:
+    def _finish_start(self, hook: StartHook) -> None:
+        """Call the hook until it succeeds. Its failure says nothing about the node, unless that does not listen."""
+        self.error = "after_start did not return"
+        self.cannot_ask = True
+        while True:
+            try:
+                hook.call()
+            except Exception as error:  # noqa: BLE001 - the node may still be starting
+                self.error = f"after_start failed: {_describe_exception(error)}"
+                self.cannot_ask = not (re.search(_REFUSED, self.error) and hook.is_port_closed())
+                time.sleep(_RETRY_S)
+            else:
+                self.error = "no reply"
+                self.cannot_ask = False
+                return
+
+    def keep_asking(self, client: Client, hook: StartHook | None, calls: Sequence[Call]) -> None:
+        if hook is not None:
+            self._finish_start(hook)
         while True:
             answers = []
             try:
@@ -105,7 +124,7 @@ class Observer:
                 self.cannot_ask = False
             except Exception as error:  # noqa: BLE001 - the node may still be starting
                 self.cannot_ask = isinstance(error, CannotAskError)
-                self.error = f"{call} failed: {' '.join(str(error).split())[:300] or type(error).__name__}"
+                self.error = f"{call} failed: {_describe_exception(error)}"
             self._pending = None
             time.sleep(_RETRY_S)
 
@@ -123,6 +142,10 @@ class Observer:
 
     def read_log(self) -> list[str]:
         return [line for log in self._logs for line in _read_end(Path(self.name, log)).splitlines()]
+
+
+def _describe_exception(error: Exception) -> str:
+    return " ".join(str(error).split())[:300] or type(error).__name__
 
 
 def _read_end(path: Path) -> str:
@@ -296,7 +319,7 @@ def _start_asking(failure: Mapping[str, Any], symptom: Symptom, observers: Seque
             observer.cannot_ask = True
         return False
     for index, observer in enumerate(observers):
-        threading.Thread(target=observer.keep_asking, args=(clients[index], symptom.calls), daemon=True).start()
+        threading.Thread(target=observer.keep_asking, args=(*clients[index], symptom.calls), daemon=True).start()
     return True
 
 

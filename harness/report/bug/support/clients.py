@@ -83,21 +83,48 @@ class Client(Protocol):
         """Return the node's answer. Raises `CannotAskError`, or any other exception if the node does not answer."""
 
 
+class StartHook:
+    """The adapter's `after_start` for one node."""
+
+    def __init__(self, adapter: Any, node: Node, nodes: Sequence[Node]) -> None:  # noqa: ANN401 - the user's class
+        self._adapter = adapter
+        self._node = node
+        self._nodes = nodes
+
+    def call(self) -> None:
+        result = self._adapter.after_start(self._node, self._nodes)
+        if inspect.iscoroutine(result):
+            asyncio.run(result)
+
+    def is_port_closed(self) -> bool:
+        try:
+            return not _accepts_connections(self._node)
+        except OSError as error:
+            return isinstance(error, ConnectionRefusedError)
+
+
 def is_proxy_variable(name: str) -> bool:
     return name.lower().endswith("_proxy")
 
 
-def create_clients(settings: Mapping[str, Any], nodes: Sequence[Node]) -> list[Client]:
-    """Return a client of each node. Raises `CannotAskError`."""
+def create_clients(settings: Mapping[str, Any], nodes: Sequence[Node]) -> list[tuple[Client, StartHook | None]]:
+    """Return a client of each node, and what to call before that client is used. Raises `CannotAskError`."""
     # The script has kept the proxy variables that a node's command refers to. They are not meant for the clients.
     for name in list(filter(is_proxy_variable, os.environ)):
         del os.environ[name]
+    adapter = _load_adapter(settings) if "file" in settings else None
+    clients = _create_clients(settings, nodes, adapter)
+    has_hook = settings.get("calls_after_start")
+    hooks = [StartHook(adapter, node, nodes) if has_hook else None for node in nodes]
+    return [(client, hooks[index]) for index, client in enumerate(clients)]
+
+
+def _create_clients(settings: Mapping[str, Any], nodes: Sequence[Node], adapter: Any) -> list[Client]:  # noqa: ANN401
     if settings["kind"] == "command":
         return [_CommandClient(node, nodes) for node in nodes]
     if settings["kind"] == "program":
         return [_MethodClient(partial(_Program, node, nodes), partial(_accepts_connections, node)) for node in nodes]
     if settings["kind"] == "adapter":
-        adapter = _load_adapter(settings)
         return [
             _MethodClient(partial(adapter.client, node, nodes), partial(adapter.status, node, nodes)) for node in nodes
         ]
