@@ -1,4 +1,4 @@
-"""`splitbrain try`: a ten-second smoke test of a system adapter."""
+"""`splitbrain try`: a short smoke test of a system adapter."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ from splitbrain.harness.run.environment import choose, create_environment, requi
 from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.secrets import RunSecrets
 from splitbrain.harness.run.wrapper import unwrap
-from splitbrain.harness.smoke_test.runner import STEPS, Finding, StepOutcome, run_smoke_test
+from splitbrain.harness.smoke_test.runner import STEPS, Finding, Step, StepOutcome, run_smoke_test
+from splitbrain.harness.smoke_test.stress import StressStep
 from splitbrain.harness.store import CLIENT_LOG, HELPER_LOGS, HISTORY, RunDirectory
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.systems.base import System, has_built_in_nodes
@@ -53,9 +54,10 @@ class _Outcome(NamedTuple):
     """What a smoke test has found."""
 
     findings: Sequence[Finding]
-    kept: dict[Path, str]
-    """If a step failed, the copies of the logs and the history."""
+    kept: Sequence[Path]
+    """The copies of the logs and the history of each cluster on which a step failed."""
     section: Section | None
+    is_formed: bool
 
 
 def _select_shared_parameters() -> Mapping[str, Parameter]:
@@ -111,7 +113,7 @@ def try_command(
             mark = f"{finding.outcome.label}: "
             terminal.lines([f"{finding.step:{_NAME_WIDTH}} {mark}{finding.sentence}"])
 
-    outcome = _run_in_scratch_directory(test, obstacle, terminal, print_finding)
+    outcome = _run_steps(test, obstacle, terminal, print_finding)
     shared = {name: options_table.hide_option(name, getattr(test_options, name)) for name in (*options, "system")}
     words = options_table.to_arguments(shared | {"nodes": len(test.nodes)})
     _print_outcome(outcome, system_class.name, shlex.join(["splitbrain", "run", *words]), terminal)
@@ -137,9 +139,9 @@ def _find_client_obstacle(system: type[System], client: str | None) -> str | Non
 
 def _print_outcome(outcome: _Outcome, system: str, run: str, terminal: Terminal) -> None:
     """Print what follows the steps. `run` is the command that tests the system with faults."""
-    findings, kept, section = outcome
-    history = kept.get(Path(HISTORY))
-    logs = [copy for copy in kept.values() if copy != history]
+    findings, kept, section, _ = outcome
+    history = next((str(copy) for copy in kept if copy.name == HISTORY), None)
+    logs = [str(copy) for copy in kept if str(copy) != history]
     if terminal.json:
         is_right = _choose_exit_code(findings) == VALID
         document = {"system": system, "right": is_right, "steps": findings, "logs": logs, "history": history}
@@ -157,14 +159,43 @@ def _print_outcome(outcome: _Outcome, system: str, run: str, terminal: Terminal)
     terminal.lines([_format_conclusion(findings, run)])
 
 
-def _run_in_scratch_directory(
+def _run_steps(
     test: Test, client_obstacle: str | None, terminal: Terminal, on_result: Callable[[Finding], None]
 ) -> _Outcome:
+    """Run the steps on one cluster, and then the step `stress`, which has clusters of its own."""
+    stress = StressStep(test)
     system_class = test.system_class
-    adapter = test.new_system()
-    test = settle_timeouts(test, adapter)
     for name, meant in _find_misspelled_names(system_class).items():
         terminal.say(f"{system_class.name}.{name} means nothing to splitbrain; did you mean `{meant}`?")
+    outcome = _run_in_scratch_directory(test, client_obstacle, terminal, on_result)
+    kept = [*outcome.kept]
+
+    def try_cluster(stressed: Test, steps: Sequence[Step]) -> str | None:
+        try:
+            own = _run_in_scratch_directory(stressed, None, terminal, lambda finding: None, steps)
+        except EnvironmentFailure as failure:  # such as a setup command that rejects the setting
+            return str(failure)
+        kept.extend(own.kept)
+        failed = (finding for finding in own.findings if finding.outcome is StepOutcome.CHANGE)
+        return next((f"`{finding.step}` failed: {finding.sentence}" for finding in failed), None)
+
+    finding = None if client_obstacle else stress.run(outcome.findings, outcome.is_formed, try_cluster)
+    if finding is None:
+        return outcome
+    on_result(finding)
+    return outcome._replace(findings=[*outcome.findings, finding], kept=kept)
+
+
+def _run_in_scratch_directory(
+    test: Test,
+    client_obstacle: str | None,
+    terminal: Terminal,
+    on_result: Callable[[Finding], None],
+    steps: Sequence[Step] | None = None,
+) -> _Outcome:
+    """Run these steps on a new cluster, or else all that suit the system."""
+    adapter = test.new_system()
+    test = settle_timeouts(test, adapter)
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
         secrets = RunSecrets(test, adapter, directory.path)
@@ -175,24 +206,25 @@ def _run_in_scratch_directory(
         logs = [Path(node, Path(log).name) for node in test.nodes for log in (*adapter.logs, CLIENT_LOG)]
         files = [*logs, Path(HISTORY)]
         project_steps = None
-        if test.fixed_nodes:
+        if test.fixed_nodes and steps is None:
             from splitbrain.harness.smoke_test.project import ProjectSteps
 
             project_steps = ProjectSteps(environment, adapter, client_obstacle)
-        steps = project_steps.list_steps() if project_steps else STEPS
+        steps = project_steps.list_steps() if project_steps else steps or STEPS
         try:
             with secrets.hiding_errors():
                 findings = run_smoke_test(
                     test, environment, adapter, directory, lambda each: on_result(secrets.find().hide_in(each)), steps
                 )
         except EnvironmentFailure:
-            for log in _keep_files(directory.path, files).values():
+            for log in _keep_files(directory.path, files):
                 terminal.say(f"log: {log}")
             raise
         has_failed = _choose_exit_code(findings) == INVALID
-        kept = _keep_files(directory.path, files) if has_failed else {}
+        kept = _keep_files(directory.path, files) if has_failed else []
         findings = secrets.find().hide_in(findings)
-        return _Outcome(findings, kept, project_steps.complete_section() if project_steps else None)
+        section = project_steps.complete_section() if project_steps else None
+        return _Outcome(findings, kept, section, environment.is_formed)
 
 
 def _find_misspelled_names(system: type[System]) -> dict[str, str]:
@@ -205,19 +237,19 @@ def _find_misspelled_names(system: type[System]) -> dict[str, str]:
     return {name: similar[0] for name, similar in matches.items() if similar and name[0] != "_"}
 
 
-def _keep_files(scratch: Path, files: Sequence[Path]) -> dict[Path, str]:
+def _keep_files(scratch: Path, files: Sequence[Path]) -> list[Path]:
     """Copy the existing files and any helpers' logs to a temporary directory, which stays. Return each copy's path."""
     existing = [file for file in files if (scratch / file).is_file()]
     existing += sorted(log.relative_to(scratch) for log in (scratch / HELPER_LOGS).glob("*"))
     if Path(HISTORY) in existing and not (scratch / HISTORY).stat().st_size:
         existing.remove(Path(HISTORY))
     if not existing:
-        return {}
+        return []
     kept = Path(mkdtemp(prefix="splitbrain-logs-"))
     for file in existing:
         (kept / file.parent).mkdir(exist_ok=True)
         shutil.copyfile(scratch / file, kept / file)
-    return {file: str(kept / file) for file in existing}
+    return [kept / file for file in existing]
 
 
 def _choose_environment(name: str, system: type[System]) -> str:

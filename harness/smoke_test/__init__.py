@@ -4,6 +4,8 @@
     clients      the steps that call client methods
     competition  a short run without faults, for one of these steps
     nodes        the steps that start, kill and pause nodes, and check where they write
+    start_hook   the step for the adapter's `after_start`
+    stress       the step that repeats a few steps on clusters with the stress settings
     project      the steps that complete the section of a Compose file
     adapter      the code that must run where the adapter's code does
     errors       how a step fails or is skipped

@@ -17,6 +17,7 @@ from splitbrain.harness.checks.recovery import describe_failure
 from splitbrain.harness.clients.base import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer, is_mismatch
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.run.operations.definite import suggest_definite
 from splitbrain.harness.smoke_test.adapter import find_blocking, short_repr, use_and_close_client
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
@@ -233,14 +234,42 @@ async def check_close(fixture: Fixture) -> str:
 async def check_errors(fixture: Fixture) -> str:
     """Kill every node, and check that each method raises. One that swallows errors would do so in a partition too.
 
-    The nodes are not restarted, so this must be the last step. It is not applicable to an existing cluster. Workloads
-    without `read` and `write` use `_check_workload_errors`.
+    The nodes are not restarted, so this must be the last step. It is not applicable to an existing cluster.
     """
-    environment = fixture.environment
-    if environment.is_formed:
+    if fixture.environment.is_formed:
         raise NotApplicable("this step kills every node, which is not done to an existing cluster")
-    if not {"read", "write"} <= {*WORKLOADS.find(fixture.test.workload).calls}:
-        return await _check_workload_errors(fixture)
+    has_registers = {"read", "write"} <= {*WORKLOADS.find(fixture.test.workload).calls}
+    sentence = await (_check_register_errors(fixture) if has_registers else _check_workload_errors(fixture))
+    advice = suggest_definite(fixture.system, await _list_indeterminate_errors(fixture))
+    return sentence if advice is None else f"{sentence}; {advice.message}: {advice.advice}"
+
+
+async def _list_indeterminate_errors(fixture: Fixture) -> list[object]:
+    """Try each kind of update at each node, which is down. Return the errors of those that end as indeterminate.
+
+    Each call has a new client, as in a run after an indeterminate operation. An old connection would only be reset.
+    """
+    workload = fixture.test.new_workload()
+    updates = [example for example in fixture.examples.values() if workload.is_update(example)]
+    errors: list[object] = []
+
+    async def try_updates(node: Node) -> None:
+        for update in updates:
+            with closing(fixture.create_client(node, fixture.test.operation_timeout_s)) as client:
+                try:
+                    await client.open()
+                except Definite:  # a client that connects at once needs no advice
+                    return
+                completion = await workload.carry_out(client, update)
+            if completion.type == "info":
+                errors.append(completion.error)
+
+    await fixture.environment.on_all(fixture.test.nodes, try_updates)
+    return errors
+
+
+async def _check_register_errors(fixture: Fixture) -> str:
+    environment = fixture.environment
     await environment.on_all(environment.nodes, fixture.cluster.kill)
     raised = []
     for method, arguments in (("read", ()), ("write", (1,)), ("cas", (None, 1)), (ERASE, ())):
@@ -256,7 +285,7 @@ async def check_errors(fixture: Fixture) -> str:
 
 
 async def _check_workload_errors(fixture: Fixture) -> str:
-    """Like `check_errors`, for workloads other than registers: repeats the operations that `compete` recorded."""
+    """Like `_check_register_errors`, for other workloads: repeats the operations that `compete` recorded."""
     if not fixture.examples:
         raise StepSkipped("`compete` must make some calls first")
     environment = fixture.environment

@@ -18,7 +18,7 @@ from splitbrain.harness.run.operations.data import create_workload, get_padding
 from splitbrain.harness.run.operations.quota import KeyQuota
 from splitbrain.harness.smoke_test.adapter import DiagnosedClient, get_cause
 from splitbrain.harness.smoke_test.competition import Competition
-from splitbrain.harness.smoke_test.errors import NoKeyLeft, StepFailed
+from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
 from splitbrain.harness.workloads.auditable import Auditable
 
 _CALL_MARGIN_S = 2.0
@@ -77,11 +77,11 @@ class Fixture:
             await self.environment.on_all(self.environment.nodes, search.mark)
 
     def new_key(self) -> int:
-        """Return an unused key. Raises `NoKeyLeft`."""
+        """Return an unused key. Raises `NotApplicable`."""
         return _require_key(self._take_key())
 
     def scratch_key(self) -> int:
-        """Return a key whose value no later step needs. Under a quota, it is always the same. Raises `NoKeyLeft`."""
+        """Return a key whose value no later step needs. Under a quota, it never changes. Raises `NotApplicable`."""
         return self.new_key() if self._quota is None else _require_key(self._shared_key)
 
     def _take_key(self) -> int | None:
@@ -150,7 +150,7 @@ class Fixture:
 
 def _require_key(key: int | None) -> int:
     if key is None:
-        raise NoKeyLeft("`max_keys` leaves no key for this step")
+        raise NotApplicable("`max_keys` leaves no key for this step")
     return key
 
 

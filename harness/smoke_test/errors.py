@@ -12,8 +12,4 @@ class StepSkipped(Exception):  # noqa: N818 - a finding
 
 
 class NotApplicable(Exception):  # noqa: N818 - a finding
-    """The step tests an optional feature that the adapter does not use."""
-
-
-class NoKeyLeft(NotApplicable):
-    """The adapter's `max_keys` is too low for the step. The steps that need it to pass are still tried."""
+    """The step needs an optional feature or a key that the adapter lacks. The steps that need it are still tried."""

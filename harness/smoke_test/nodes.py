@@ -81,6 +81,8 @@ class _StartupWatcher:
         environment = self._fixture.environment
         if isinstance(problem, FormError) and problem.error_type in PROGRAMMING_ERRORS:
             diagnosis: _Diagnosis | None = _Diagnosis(f"`form` raised {problem}", is_bug=True)
+        elif not isinstance(problem, FormError) and (bug := self._fixture.cluster.start_hooks.find_bug()):
+            diagnosis = _Diagnosis(bug, is_bug=True)  # until `form` has returned, the hook may lack what it stores
         else:
             diagnosis = await _diagnose_startup(self._fixture)
         if diagnosis != self._diagnosis:
@@ -172,7 +174,7 @@ async def check_kill(fixture: Fixture) -> str:
     """
     environment = fixture.environment
     node = fixture.test.nodes[-1]
-    _require_capability(fixture, Capability.KILL)
+    require_capability(fixture, Capability.KILL)
     port_use = await environment.find_port_use(node)
     if port_use.elsewhere and not port_use.listeners:  # a node without any TCP port may serve its clients over UDP
         port = find_own_location(environment, node).port
@@ -225,7 +227,7 @@ async def check_pause(fixture: Fixture) -> str:
     `read back` step has passed.
     """
     environment = fixture.environment
-    _require_capability(fixture, Capability.PAUSE)
+    require_capability(fixture, Capability.PAUSE)
     nodes = environment.nodes[-1:] if environment.is_formed else environment.nodes
     may_write = not environment.is_formed and fixture.last_written is not None
     writer = await retry_until_served(fixture, lambda: _open_writer(fixture)) if may_write else None
@@ -275,7 +277,7 @@ async def _check_write_while_paused(fixture: Fixture, writer: Client) -> None:
     raise StepFailed(f"`write` returned {short_repr(answer)} while all nodes were paused; do not catch errors")
 
 
-def _require_capability(fixture: Fixture, capability: Capability) -> None:
+def require_capability(fixture: Fixture, capability: Capability) -> None:
     """Raise `StepSkipped` unless both the environment and the system support the capability."""
     if capability not in fixture.environment.capabilities - find_lacking(fixture.system):
         raise StepSkipped(f"this fault is not supported on {fixture.environment.name}")
@@ -309,7 +311,7 @@ async def expose_stray_files(fixture: Fixture, node: Node) -> None:
     """If the node has changed files outside `node.data` while it served, restart it, to see which it reads back."""
     search = require_search(fixture)
     if await search.watch(node, is_up=True):
-        _require_capability(fixture, Capability.KILL)
+        require_capability(fixture, Capability.KILL)
         await _restart_and_read(fixture, search, node)
 
 

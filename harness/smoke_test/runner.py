@@ -22,10 +22,10 @@ from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, start_nodes
 from splitbrain.harness.run.load import blames_timeout, report_load
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.smoke_test import clients, data, members, nodes
+from splitbrain.harness.smoke_test import clients, data, members, nodes, start_hook
 from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.competition import Competition
-from splitbrain.harness.smoke_test.errors import NoKeyLeft, NotApplicable, StepFailed, StepSkipped
+from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.run_state import finish_clients
@@ -82,10 +82,11 @@ STEPS = (
     Step("data", nodes.check_data, ("start",)),
     Step("close", clients.check_close, ("start",)),
     Step("command", nodes.check_command, ("start",)),
-    Step("kill", nodes.check_kill, ("command",)),
-    Step("pause", nodes.check_pause, ("command",)),
-    Step("transfer", members.check_transfer, ("command",), applies=members.has_transfer),
-    Step("members", members.check_membership, ("command",), applies=members.has_member_methods),
+    Step("hook", start_hook.check_start_hook, ("command",), applies=start_hook.has_after_start),
+    Step("kill", nodes.check_kill, ("command", "hook")),
+    Step("pause", nodes.check_pause, ("command", "hook")),
+    Step("transfer", members.check_transfer, ("command", "hook"), applies=members.has_transfer),
+    Step("members", members.check_membership, ("command", "hook"), applies=members.has_member_methods),
     Step("errors", clients.check_errors, ("start", "read", "write")),
 )
 
@@ -103,8 +104,8 @@ class SmokeTest:
         self._session = session
         self._on_result = on_result
         self._began_s = time.time()
-        self._without_key: set[str] = set()
-        """The steps that were left out for lack of a key, which says nothing about the adapter."""
+        self._left_out: set[str] = set()
+        """The steps that did not apply, for example for lack of a key. That says nothing about the adapter."""
 
     async def execute(self) -> None:
         """Start the nodes, run the steps, and remove the nodes."""
@@ -137,7 +138,7 @@ class SmokeTest:
 
         If the step fails and a node has exited, the finding describes that exit instead.
         """
-        needs = [need for need in step.needs if need in self.results and need not in self._without_key]
+        needs = [need for need in step.needs if need in self.results and need not in self._left_out]
         failed_needs = [need for need in needs if self.results[need].outcome is not StepOutcome.RIGHT]
         if failed_needs:
             return Finding(step.name, StepOutcome.UNTRIED, f"`{failed_needs[0]}` must pass first")
@@ -149,8 +150,7 @@ class SmokeTest:
         except StepSkipped as reason:
             return Finding(step.name, StepOutcome.UNTRIED, str(reason))
         except NotApplicable as reason:
-            if isinstance(reason, NoKeyLeft):
-                self._without_key.add(step.name)
+            self._left_out.add(step.name)
             return Finding(step.name, StepOutcome.ABSENT, str(reason))
 
     async def _describe_node_exit(self, step: Step, fixture: Fixture) -> str | None:

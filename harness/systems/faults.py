@@ -130,11 +130,28 @@ def draw_fault_stress(system: type[System], names: Collection[str], random: Rand
     for name, fault in list_custom_faults(system).items():
         if name not in names:
             continue
-        if not _is_built_in(fault):
-            validate_stress_settings(f"{system.name}: the fault {name}", fault.stress_settings, system.settings)
-        drawn |= {setting: random.choice(values) for setting, values in fault.stress_settings.items()}
+        drawn |= {setting: random.choice(values) for setting, values in _read_stress(system, fault).items()}
     # A subclass of a built-in adapter may replace `settings`, and still inherit the faults.
     return {setting: value for setting, value in drawn.items() if value in system.settings.get(setting, ())}
+
+
+def list_stress_values(system: type[System]) -> dict[str, list[str]]:
+    """Return all values in the `stress_settings` of the adapter and of its custom faults. Raises `UsageError`."""
+    of_faults = [_read_stress(system, fault) for fault in list_custom_faults(system).values()]
+    merged: dict[str, list[str]] = {}
+    for stress in (system.stress_settings, *of_faults):
+        for setting, values in stress.items():
+            for value in values:
+                # A subclass may replace `settings`, and still inherit stress settings.
+                if value in system.settings.get(setting, ()) and value not in merged.get(setting, ()):
+                    merged.setdefault(setting, []).append(value)
+    return merged
+
+
+def _read_stress(system: type[System], fault: type[Fault] | Fault) -> Mapping[str, Sequence[str]]:
+    if not _is_built_in(fault):
+        validate_stress_settings(f"{system.name}: the fault {fault.name}", fault.stress_settings, system.settings)
+    return fault.stress_settings
 
 
 def _is_instance_or_subclass(entry: object, base: type | UnionType) -> bool:
