@@ -154,12 +154,19 @@ class Cluster(LiveNodes):
             return "a node is not ready"
         return problem
 
-    async def wait_healthy(self, limit_s: float) -> Problem | None:
+    async def wait_healthy(
+        self,
+        limit_s: float,
+        on_poll: Callable[[Mapping[Node, NodeStatus]], Awaitable[None]] | None = None,
+        awaits_logs: bool = True,
+    ) -> Problem | None:
         """Wait until the cluster is healthy and every node has caught up with the leader's log.
 
         Returns None on success, or the problem after `limit_s`, or as soon as a node is gone for good. Raises
         `EnvironmentFailure` if the machine of a silent node is lost, which is not the cluster's fault. Damaged nodes
         that refuse to work are left out, and noted in `DamagedNodes.absent`.
+
+        `on_poll` gets the statuses whenever the wait goes on. Without `awaits_logs`, no node needs to catch up.
         """
         nodes = self.environment.nodes
         target_by_term = dict[int, int]()
@@ -173,7 +180,8 @@ class Cluster(LiveNodes):
             damaged.absent = absent
             others = {node: status for node, status in statuses.items() if node not in absent}
             required = [node for node in nodes if node not in absent]
-            return self.system.problem(required, others) or _find_lagging_nodes(others, target_by_term)
+            problem = self.system.problem(required, others)
+            return problem or (_find_lagging_nodes(others, target_by_term) if awaits_logs else None)
 
         while True:
             statuses = await self.statuses()
@@ -199,6 +207,8 @@ class Cluster(LiveNodes):
                 self._doubt_at_deadline = await self._find_hook_doubt()
                 details = [*await self._describe_exits(), *await self._describe_status_timeouts()]
                 return Problem.combine([problem, *details, *await self._describe_unfinished_hook()])
+            if on_poll is not None:
+                await on_poll(statuses)
             await self.environment.sleep(_POLL_S)
 
     async def note_hook_doubt(self, since_ns: int) -> None:

@@ -54,6 +54,8 @@ async def create_actors(session: Session) -> Actors:
     faults, skipped = await select_session_faults(session)
     for name, reason in skipped.items():
         session.record_skipped(name, reason)
+    if session.cluster.has_status:
+        session.keys.keep_catch_up_key()
     workers = create_workers(session)
     if session.test.writers:  # connect now, so that the first operation is not late relative to the schedule
         await environment.on_all(workers, Worker.prepare)

@@ -27,6 +27,7 @@ from splitbrain.harness.run.healing import heal, leave_only_lasting_faults
 from splitbrain.harness.run.recovery import examine
 from splitbrain.harness.run.recovery.exits import start_after_expected_exits
 from splitbrain.harness.run.recovery.failed_faults import repeat_failed_faults
+from splitbrain.harness.run.recovery.lagging_logs import wait_for_health
 from splitbrain.harness.run.recovery.lasting import examine_under_lasting_faults
 from splitbrain.harness.run.recovery.subject import Healing, Subject
 from splitbrain.harness.run.session import Session
@@ -284,7 +285,7 @@ class FinalPhase:
         await self.heal()
         if self._healing.has_unhealed_fault or self._healing.problem:
             return False
-        if problem := await self._cluster.wait_healthy(self._test.recovery_limit_s):
+        if problem := await wait_for_health(self._create_subject(), self._test.recovery_limit_s):
             self._healing = Healing(problem=problem, needs_whole_timeout=False)
         return not problem
 

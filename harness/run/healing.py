@@ -15,8 +15,9 @@ from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run import monitors
-from splitbrain.harness.run.actors import Actors
+from splitbrain.harness.run.actors import Actors, create_subject
 from splitbrain.harness.run.recovery.exits import start_after_expected_exits, start_after_other_crashes
+from splitbrain.harness.run.recovery.lagging_logs import CatchUpUpdates
 from splitbrain.harness.run.recovery.subject import Healing
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.base import Problem
@@ -62,11 +63,19 @@ async def _wait_for_members(session: Session, actors: Actors) -> bool:
     environment = session.environment
     deadline_ns = environment.now_ns() + int(session.test.recovery_limit_s * 1e9)
     await environment.sleep(1e-3)  # so that the times in the schedule show that the other faults ended first
+    updates = CatchUpUpdates(create_subject(session, actors.driver, actors.workers))
     while environment.now_ns() < deadline_ns:
         if session.cluster.members.is_complete and await actors.nemesis.settle(0) is None:
             return True
+        if _awaits_damaged_nodes(session):
+            await updates.send_if_due(await session.cluster.statuses())
         await environment.sleep(_POLL_S)
     return False
+
+
+def _awaits_damaged_nodes(session: Session) -> bool:
+    """Return whether a node that has lost data may need updates, without which it would be replaced."""
+    return session.test.behaviour.updates_during_catch_up and bool(session.cluster.damaged.unrecovered_nodes)
 
 
 async def heal(session: Session, actors: Actors) -> Healing:
@@ -108,7 +117,15 @@ async def _settle_membership(session: Session, actors: Actors) -> Problem | None
 
     If the environment failed during a membership change or the set-up of a node, that failure is raised instead.
     """
-    unfinished = await actors.nemesis.settle(session.test.recovery_limit_s)
+    environment = session.environment
+    remaining_s = session.test.recovery_limit_s
+    deadline_ns = environment.now_ns() + int(remaining_s * 1e9)
+    updates = CatchUpUpdates(create_subject(session, actors.driver, actors.workers))
+    while remaining_s > 0 and _awaits_damaged_nodes(session) and await actors.nemesis.settle(_POLL_S):
+        await updates.send_if_due(await session.cluster.statuses())
+        remaining_s = (deadline_ns - environment.now_ns()) / 1e9
+
+    unfinished = await actors.nemesis.settle(remaining_s)
     if unfinished is None:
         return None
     failure = session.cluster.members.failure or session.cluster.damaged.failure

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
 
 from msgspec.structs import replace
 
@@ -12,8 +13,10 @@ from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run.actors import create_driver, create_subject, create_workers
 from splitbrain.harness.run.recovery import examine
+from splitbrain.harness.run.recovery.lagging_logs import wait_for_health
 from splitbrain.harness.run.recovery.subject import Healing
 from splitbrain.harness.run.session import Session
+from splitbrain.harness.systems.base import Problem
 
 _DURATION_S = 1.5
 _MAX_DURATION_S = 60.0
@@ -39,6 +42,8 @@ class Competition:
     async def run_workload(self) -> None:
         session = self._session
         test = session.test
+        if session.cluster.has_status:
+            session.keys.keep_catch_up_key()
         pace = replace(session.pace, nodes=max(_MIN_NODES_FOR_PACE, len(test.nodes)))
         added_s = _SLOW_CALLS_PER_CLIENT * max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
         duration_s = min(_DURATION_S + added_s, _MAX_DURATION_S)
@@ -50,6 +55,11 @@ class Competition:
         session.keys.include_all_keys()
         subject = create_subject(session, self._driver, self._workers)
         return await examine(subject, Healing(), earlier=(), wants_audit=True)
+
+    async def wait_healthy(self, limit_s: float) -> Problem | None:
+        """Wait as a run does, in which these clients send updates if a node does not catch up without."""
+        with closing(self):
+            return await wait_for_health(create_subject(self._session, self._driver, self._workers), limit_s)
 
     def close(self) -> None:
         for worker in self._workers:

@@ -199,7 +199,7 @@ async def check_kill(fixture: Fixture) -> str:
 async def require_recovery(fixture: Fixture, fault: str) -> None:
     """Wait until the cluster is healthy, or raise `StepFailed`. `fault` completes "did not recover after ..."."""
     limit_s = fixture.system.recovery_timeout_s
-    if problem := await fixture.cluster.wait_healthy(limit_s):
+    if problem := await fixture.competition.wait_healthy(limit_s):
         hint = f"; if it needs more than {limit_s:g} s, raise {describe_setting('recovery_timeout')}"
         raise StepFailed(f"the cluster did not recover after {fault}: {problem}{'' if problem.endings else hint}")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from itertools import count
 from random import Random
 
 from splitbrain.checkers.history import Event, Key
@@ -53,6 +54,8 @@ class KeyScope:
         self.quota = self._create_quota(max_keys)
         """The count of the keys, if the run has to keep to a limit."""
         self._began_without_unused_keys = False
+        self.catch_up_key: int | None = None
+        """The key for the updates that let a node catch up (`recovery.lagging_logs`), once the `quota` is used up."""
 
     def _create_quota(self, max_keys: int | None) -> KeyQuota | None:
         workload = self._workload
@@ -96,6 +99,16 @@ class KeyScope:
                     quota.take(key)
                 yield key
             key += random.randint(1, _MAX_KEY_STEP)
+
+    def keep_catch_up_key(self) -> None:
+        """Keep a key of the quota from the workload, unless the workload would then have none."""
+        if self.quota is None or not self._test.behaviour.updates_during_catch_up:
+            return
+        scripted = self.list_scripted()
+        key = next(key for key in count(self._find_first_unused()) if key not in scripted)
+        if self.quota.set_aside(key):
+            self.quota.note_number(key)
+            self.catch_up_key = key
 
     def list_unnamed(self) -> list[Key]:
         """Return the keys that count towards the `quota`, but that no operation has named so far."""

@@ -9,6 +9,7 @@ To add a stage, write such a function in a module of this package, and call it i
     attempts     repeats the stages if a node exits meanwhile; `exits` notices that
     clients      tells when the clients, and not the cluster, may be to blame
     health       stages: the nodes' `status`, and the adapter's own probe; also whether a crashed cluster forms
+    lagging_logs sends updates during a wait for a node's `last`, since the node may catch up only with an update
     keys         the workload's final operations
     lasting      the shorter examination of a cluster whose lasting faults are still active
 

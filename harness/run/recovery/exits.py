@@ -65,6 +65,7 @@ class ExitWatch:
 
     def __init__(self, cluster: Cluster, limit_s: float) -> None:
         self._supervises = False
+        self._awaits_logs = True
         self._cluster = cluster
         self._limit_s = limit_s
         self._handled_count = 0
@@ -72,6 +73,10 @@ class ExitWatch:
 
     def begin_supervising(self) -> None:
         self._supervises = True
+
+    def note_lagging_logs(self) -> None:
+        """Note that nodes have needed updates to catch up. None can be sent amid the reads, so do not wait for that."""
+        self._awaits_logs = False
 
     async def begin_attempt(self) -> int:
         """Note that the reads begin, and return the number of exits so far."""
@@ -88,7 +93,7 @@ class ExitWatch:
         if self._supervises and not self._is_interrupted and self._are_expected(self.list_exited(count)):
             seen_count = len(cluster.exits.seen)
             await start_after_expected_exits(cluster)
-            if await cluster.wait_healthy(self._limit_s) is None:
+            if await cluster.wait_healthy(self._limit_s, awaits_logs=self._awaits_logs) is None:
                 self._handled_count = seen_count
         exited = self.list_exited(count)
         if exited:

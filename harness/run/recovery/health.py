@@ -8,6 +8,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.clock import choose_forming_limit_s
 from splitbrain.harness.run.recovery.exits import report_exits
+from splitbrain.harness.run.recovery.lagging_logs import CatchUpUpdates
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.systems.base import Problem
 
@@ -15,9 +16,12 @@ from splitbrain.harness.systems.base import Problem
 async def wait_until_healthy(subject: Subject, attempt: Attempt) -> Findings:
     """Wait until the nodes say that the cluster is healthy. A node that interrupted the last attempt must run again."""
     cluster = subject.cluster
-    problem = await cluster.wait_healthy(attempt.clock.remaining_s)
+    updates = CatchUpUpdates(subject)
+    problem = await cluster.wait_healthy(attempt.clock.remaining_s, updates.send_if_due)
+    if updates.were_due:
+        attempt.exits.note_lagging_logs()
     if problem is not None:
-        findings = report_problem(problem) + report_doubt(await _find_status_doubt(cluster))
+        findings = report_problem(updates.explain(problem)) + report_doubt(await _find_status_doubt(cluster))
     else:
         still_down = [node for node in attempt.exited if not await cluster.environment.is_running(node)]
         findings = await report_exits(cluster, still_down)
