@@ -15,6 +15,7 @@ import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.clients.base import ANSWERS, Blocking
 from splitbrain.harness.definition.test import Test
@@ -35,12 +36,19 @@ _NO_TRIGGER_HINT = "No trigger event occurred: add a fault that causes one, such
 _MAX_LISTED_ERRORS = 3
 
 
-def check_stats(test: Test, events: Sequence[Event], blocking: Blocking, load_end_ns: int) -> Check:
+def check_stats(
+    test: Test,
+    events: Sequence[Event],
+    blocking: Blocking,
+    load_end_ns: int,
+    single_update_rounds: Sequence[Round] = (),
+) -> Check:
     """Check that each kind of operation was answered at least once, like Jepsen's `stats` checker.
 
     Otherwise the verdict is unknown, as it is if a client blocked all others or many updates never overlapped. In each
     case the system was not really tested, so broken clients cannot produce a valid run. A test with scripted operations
-    needs only one answer. The final operations, which follow `load_end_ns`, need not overlap.
+    needs only one answer. The final operations, which follow `load_end_ns`, need not overlap. Neither need
+    the updates of the `single_update_rounds`, in which the harness itself has kept the writers apart.
     """
     attempts = Counter(event.f for event in events if event.type == "invoke")
     answered = {event.f for event in events if event.type == "ok" or event.error in ANSWERS}
@@ -63,7 +71,8 @@ def check_stats(test: Test, events: Sequence[Event], blocking: Blocking, load_en
     reads = WORKLOADS.find(test.workload).reads
     _, pairs = count_overlaps(events, reads)
     if test.concurrency > 1 and not pairs:
-        updates, _ = count_overlaps([event for event in events if event.time <= load_end_ns], reads)
+        load = [event for event in events if event.time <= load_end_ns]
+        updates, _ = count_overlaps(_omit_rounds(load, single_update_rounds), reads)
         if updates >= _MIN_UPDATES_TO_EXPECT_OVERLAP:
             problem = f"no two of {updates} updates overlapped on the same object: nothing competed"
             return Check(Verdict.UNKNOWN, problem)
@@ -73,6 +82,11 @@ def check_stats(test: Test, events: Sequence[Event], blocking: Blocking, load_en
     if blocking_text:
         reason += f"; each client has had an event loop of its own, since a method blocks it: {blocking_text}"
     return Check(Verdict.VALID, reason)
+
+
+def _omit_rounds(events: Sequence[Event], rounds: Sequence[Round]) -> list[Event]:
+    """Return the events that are in none of the rounds. No operation crosses the beginning or the end of a round."""
+    return [event for event in events if not any(each.begin <= event.time / 1e9 <= each.end for each in rounds)]
 
 
 def count_overlaps(events: Sequence[Event], reads: Collection[str]) -> tuple[int, int]:

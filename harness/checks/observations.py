@@ -77,6 +77,7 @@ class RunObservations(msgspec.Struct):
     - `layer_failure`: how the disk or clock layer failed. The ledger then has a doubt about every check.
     - `custom_checks`: the row of each of the adapter's checks.
     - `rounds`: the rounds of a scenario so far.
+    - `single_update_indexes`: the indexes of the `rounds` in which the harness gave each key only one update.
     - `missing_update`: why an episode could not begin, although the cluster was healed.
     - `is_first_start`: whether the faults hit the first start. An earlier cluster has then served clients without them.
     - `points`: how often the nodes came to each crash point; None without the disk layer.
@@ -112,6 +113,7 @@ class RunObservations(msgspec.Struct):
     layer_failure: str | None = None
     custom_checks: Mapping[str, Check] = {}
     rounds: Sequence[Round] = ()
+    single_update_indexes: set[int] = set()
     missing_update: str | None = None
     is_first_start: bool = False
     points: Mapping[str, int] | None = None
@@ -126,6 +128,11 @@ class RunObservations(msgspec.Struct):
     def after_healing(self) -> list[Recovery]:
         """The examinations of the healed cluster. There are none if the run did not reach a final phase."""
         return [recovery for recovery in self.recoveries if not recovery.has_lasting_faults]
+
+    @property
+    def single_update_rounds(self) -> list[Round]:
+        """The rounds whose writers were not meant to compete."""
+        return [played for index, played in enumerate(self.rounds) if index in self.single_update_indexes]
 
     def list_gaps(self) -> list[Gap]:
         """Return the gaps that any examination has found, and then the gaps in the ledger."""

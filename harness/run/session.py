@@ -116,6 +116,12 @@ class Session:
         assert self.audited_workload is not None
         return WithinQuota(generator, self.audited_workload, self.keys.quota, self.recorder.peek)
 
+    def note_pace(self, pace: Pace) -> None:
+        """Note the pace of the round that begins, if it keeps this workload's writers from competing."""
+        workload = self.audited_workload
+        if pace.updates_once and pace.retires_keys and workload is not None and workload.can_update_once:
+            self.observations.single_update_indexes.add(len(self.observations.rounds))
+
     def begin_next_round(self) -> None:
         self.cluster.custom_faults.reopen()
         self.keys.begin_round()

@@ -119,6 +119,8 @@ class Auditable(Workload):
     """Whether `check` finds a violation if the last read of a key lags. Otherwise the audit has to report that."""
     has_independent_keys: ClassVar[bool] = True
     """Whether there can be any number of keys, so that `--preload` is possible."""
+    can_update_once: ClassVar[bool] = False
+    """Whether the generator follows `Pace.updates_once`. Otherwise its writers compete in every round."""
     key_delete_kind: ClassVar[str | None] = None
     """The kind of operation that deletes a whole key, and so makes room under a quota."""
     preloaded_keys: Collection[Key] = ()

@@ -37,6 +37,7 @@ class Lock(ObjectWorkload, Auditable):
     calls = ("acquire", "release")
     unit = "lock"
     is_prefix_closed = is_repeatable = is_auditable = True
+    can_update_once = True
     read_kind = None
 
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:

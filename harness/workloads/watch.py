@@ -499,6 +499,7 @@ class Scan(Watch):
     calls = ("put", "delete", "scan")
     relaxations = (SESSION_SCANS,)
     is_auditable = True
+    can_update_once = True
 
 
 class Feed(Watch):

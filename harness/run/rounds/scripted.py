@@ -98,7 +98,9 @@ class ScriptedRounds(RoundSource):
         if self._has_deferred_probes() or self._follows_audit():
             await probe_undisturbed_cluster(session, actors)
 
-        operations = session.create_operations(self._choose_pace())
+        pace = self._choose_pace()
+        session.note_pace(pace)
+        operations = session.create_operations(pace)
         self._timing, self._played = await self._create_round_player(actors, self._player).play(operations, script)
         observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, session.environment.now_ns()]
         excuse_interruptions(session.test, session.recorder.peek(self._played_length), session.cluster.ledger)

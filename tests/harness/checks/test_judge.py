@@ -12,9 +12,10 @@ from msgspec import structs
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.result import Result, Verdict
+from splitbrain.harness.checks.coverage import check_stats
 from splitbrain.harness.checks.judge import count_operations
 from splitbrain.harness.checks.liveness import unhealthy_violation
-from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.clients.base import Blocking
 from splitbrain.harness.cluster.ledger import build_doubt
 from splitbrain.harness.definition.builder import node_names
@@ -124,6 +125,19 @@ def test_a_run_whose_updates_never_competed_is_unknown(count, together, pairs, e
 def test_the_few_updates_of_retired_keys_need_not_compete():
     steps = [(n % 2, type_, "write", n // 3, n) for n in range(300) for type_ in ("invoke", "ok")]
     assert judge_run(a_test(), SERVED, events(*steps)).checks["stats"].verdict == Verdict.VALID
+
+
+@pytest.mark.parametrize(
+    ("indexes", "expected"),
+    [(set(), Verdict.UNKNOWN), ({1}, Verdict.UNKNOWN), ({0}, Verdict.VALID), ({0, 1}, Verdict.VALID)],
+)
+def test_only_the_rounds_without_single_updates_must_compete(indexes, expected):
+    """The first round has 100 updates, and the second 50."""
+    history = events(*one_after_the_other(150))
+    rounds = [Round(0, history[199].time / 1e9), Round(history[200].time / 1e9, history[-1].time / 1e9)]
+    observations = RunObservations(rounds=rounds, single_update_indexes=indexes)
+    check = check_stats(a_test(), history, Blocking(), history[-1].time, observations.single_update_rounds)
+    assert check.verdict == expected
 
 
 def test_final_operations_need_not_compete():

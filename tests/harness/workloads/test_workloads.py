@@ -14,6 +14,7 @@ from contextlib import redirect_stdout, suppress
 from importlib.util import module_from_spec, spec_from_file_location
 from io import StringIO
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from click.exceptions import Exit
@@ -179,6 +180,17 @@ def test_updates_compete_in_every_workload_however_fast_the_system_is(name, simu
     updates, pairs = count_overlaps(schedule.events, workload.reads)
     assert updates >= 100
     assert pairs >= 5
+
+
+@pytest.mark.parametrize("name", WORKLOADS)
+def test_a_workload_declares_whether_it_can_give_each_key_one_update(name, simulate):
+    calm = SimpleNamespace(change_count=0, is_unsettled=False)
+
+    def list_events(updates_once):
+        pace = Pace(6, nodes=1, rate=20.0, disruptions=calm, updates_once=updates_once)
+        return simulate(WORKLOADS[name]().generator(pace), workers=6, latency_ms=1, limit=200).events
+
+    assert WORKLOADS[name].can_update_once == (list_events(True) != list_events(False))
 
 
 @pytest.mark.slow
