@@ -23,6 +23,7 @@ LAST_TRIES_S = 1.0
 """For how long an obligation is tried alone after its deadline."""
 
 _ALLOWANCE_SHARE = 1 / 4
+_UPDATE_PAUSE_SHARE = 1 / 8
 
 _SHORT_LIMIT_S = 10.0
 """The limit if the outcome cannot count against the cluster, for example because a fault was not undone."""
@@ -173,6 +174,11 @@ class RecoveryClock:
 
     def start_convergence_timer(self) -> Timer:
         return Timer(self._runtime, self.convergence_s)
+
+
+def choose_max_update_pause_s(test: Test) -> float:
+    """Return the longest pause between the updates for a lagging node, which may become ready for them only late."""
+    return test.recovery_limit_s * _UPDATE_PAUSE_SHARE
 
 
 def choose_forming_limit_s(test: Test) -> float:

@@ -15,6 +15,7 @@ from functools import cached_property
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.clock import choose_max_update_pause_s
 from splitbrain.harness.run.recovery.probes import Probes
 from splitbrain.harness.run.recovery.retries import Try
 from splitbrain.harness.run.recovery.subject import Subject
@@ -24,8 +25,6 @@ _PATIENCE_S = 1.0
 """How long a node may make no progress before the first update."""
 _MIN_PAUSE_S = 0.05
 """The pause after progress, since each update may bring only a part of what the node lacks."""
-_MAX_PAUSE_SHARE = 1 / 8
-"""The longest pause, as a share of the recovery timeout. A node may become ready for an update only late."""
 
 
 class CatchUpUpdates:
@@ -35,7 +34,7 @@ class CatchUpUpdates:
         self.were_due = False
         """Whether a node has lagged for long enough to need an update."""
         self._subject = subject
-        self._max_pause_s = subject.test.recovery_limit_s * _MAX_PAUSE_SHARE
+        self._max_pause_s = choose_max_update_pause_s(subject.test)
         self._pause_s = 0.0
         self._due_s = math.inf
         self._smallest_lags: dict[Node, int] = {}
