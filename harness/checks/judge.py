@@ -159,12 +159,13 @@ def _run_checks(
     bypass = _check_bypass(test, observations, requests.faults, events)
     phase_ends_ns = _list_phase_ends(test, observations)
     counted = _select_for_stats(events, observations)
+    single_update_rounds = observations.single_update_rounds
     return {
         "linearizable": check_history(test, events, phase_ends_ns, on_violation, is_cut_short, observations.excuses),
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": requests.check,
-        "stats": bypass or check_stats(test, counted, observations.blocking, phase_ends_ns[-1]),
+        "stats": bypass or check_stats(test, counted, observations.blocking, phase_ends_ns[-1], single_update_rounds),
     }
 
 

@@ -24,6 +24,7 @@ from splitbrain.harness.nemesis.faults.custom import list_successful_nodes
 from splitbrain.harness.nemesis.history import IS_CLOSING, IS_REPEAT, RecordedFault, Skipped, recorded_faults
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.run.recovery.clock import RecoveryClock, Timer
+from splitbrain.harness.run.recovery.lagging_logs import wait_for_health
 from splitbrain.harness.run.recovery.subject import Healing, Subject
 
 _FIRST_PAUSE_S = 0.5
@@ -81,6 +82,7 @@ class _Repeat:
     """The repeated calls of one custom fault."""
 
     def __init__(self, subject: Subject, nemesis: Nemesis, name: str, faults: Sequence[RecordedFault]) -> None:
+        self._subject = subject
         self._cluster = subject.cluster
         self._nemesis = nemesis
         self._name = name
@@ -100,7 +102,8 @@ class _Repeat:
         cluster = self._cluster
         if cluster.custom_faults.is_any_active:
             return False
-        return await cluster.wait_healthy(self._clock.allowance_s) is None and not cluster.damaged.find_obstacle()
+        problem = await wait_for_health(self._subject, self._clock.allowance_s)
+        return problem is None and not cluster.damaged.find_obstacle()
 
     async def meet(self, node: Node) -> Obligation:
         """Return the outcome of the obligation, given the node at which the last call has failed."""
@@ -163,7 +166,7 @@ class _Repeat:
     async def _call(self, node: Node) -> _Call:
         """Start the fault at the node and stop it, through the nemesis, which keeps the history and the undo log."""
         custom_faults = self._cluster.custom_faults
-        await self._cluster.wait_healthy(self._clock.allowance_s)  # the previous call may have restarted nodes
+        await wait_for_health(self._subject, self._clock.allowance_s)  # the previous call may have restarted nodes
         leaders = (await self._cluster.observe()).leaders
         request = {"target": "one", NODES: (node,), IS_CLOSING: True, IS_REPEAT: True}
 
