@@ -23,7 +23,6 @@ from splitbrain.harness.nemesis.faults.process import require_known_role
 from splitbrain.harness.run import monitors
 from splitbrain.harness.run.files.crashes import keep_crashes
 from splitbrain.harness.run.operations.data import list_data_warnings, list_ignored_attributes
-from splitbrain.harness.run.operations.definite import list_definite_warnings
 from splitbrain.harness.run.operations.driver import Worker
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.program import find_programs
@@ -95,7 +94,6 @@ async def collect_observations(session: Session, workers: Sequence[Worker]) -> N
     observations.unused = await environment.find_unused()
     warnings = list_data_warnings(session.test, session.system, session.workload)
     warnings += list_ignored_attributes(session.test, session.system, session.workload, session.recorder.peek)
-    warnings += list_definite_warnings(session.system, session.recorder.peek())
     for warning in warnings:
         environment.warnings.add(warning.topic, warning.message, warning.advice)
 

@@ -17,9 +17,9 @@ from splitbrain.harness.checks.recovery import describe_failure
 from splitbrain.harness.clients.base import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer, is_mismatch
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nodes.timeouts import describe_setting
-from splitbrain.harness.run.operations.definite import suggest_definite
 from splitbrain.harness.smoke_test.adapter import find_blocking, short_repr, use_and_close_client
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
+from splitbrain.harness.smoke_test.definite import suggest_definite
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.workloads import WORKLOADS
@@ -241,7 +241,7 @@ async def check_errors(fixture: Fixture) -> str:
     has_registers = {"read", "write"} <= {*WORKLOADS.find(fixture.test.workload).calls}
     sentence = await (_check_register_errors(fixture) if has_registers else _check_workload_errors(fixture))
     advice = suggest_definite(fixture.system, await _list_indeterminate_errors(fixture))
-    return sentence if advice is None else f"{sentence}; {advice.message}: {advice.advice}"
+    return sentence if advice is None else f"{sentence}; {advice}"
 
 
 async def _list_indeterminate_errors(fixture: Fixture) -> list[object]:
