@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.auditable import Auditable
 
@@ -32,25 +33,40 @@ def find_preload_obstacle(test: Test) -> str | None:
 def draw_preload(test: Test, possible: Sequence[str], rotation: int, situation: profiles.Situation) -> Test:
     """Return the test of a profile, with a preload if that is due in this `rotation` through the `possible` profiles.
 
-    The profiles take turns, so that even the first rotation has a run with many keys. A run that repeats an
-    adapter's own actions always has them, except in the simulator, where they would take minutes.
+    The profiles take turns, so that even the first rotation has a run with many keys.
     """
     suitable = [name for name in possible if name in profiles.POINT_PROFILES and name != profiles.FIRST_START]
     if test.variation is UNSET or test.variation.profile not in suitable:
         return test
-    if test.preload is not UNSET or not test.behaviour.preloads or find_preload_obstacle(test):
+    if not may_draw_preload(test):
         return test
-    if test.environment == "sim":
-        return test
-    if repeats_actions(test, situation):
-        return replace(test, variation=replace(test.variation, preloads=True))
+    if repeats_actions(test.variation.profile, situation):
+        return replace(
+            test, variation=replace(test.variation, preloads=preloads_for_actions(test, situation, rotation))
+        )
     turn = rotation + suitable.index(test.variation.profile) + 1
     return replace(test, variation=replace(test.variation, preloads=turn % _PERIOD == 0))
 
 
-def repeats_actions(test: Test, situation: profiles.Situation) -> bool:
-    """Return whether the test sweeps the condition that needs many keys."""
-    return test.profile == profiles.ACTIONS and situation.has_conditions and bool(situation.repeatable)
+def may_draw_preload(test: Test) -> bool:
+    """Return whether the preload is left to the profiles. In the simulator, it would take minutes."""
+    is_open = test.preload is UNSET and test.behaviour.preloads and test.environment != "sim"
+    return is_open and not find_preload_obstacle(test)
+
+
+def repeats_actions(profile: str | None, situation: profiles.Situation) -> bool:
+    """Return whether the profile sweeps the condition that needs many keys."""
+    return profile == profiles.ACTIONS and situation.has_conditions and bool(situation.repeatable)
+
+
+def preloads_for_actions(test: Test, situation: profiles.Situation, rotation: int) -> bool:
+    """Return whether a run that repeats actions gets many keys in this rotation, instead of their stress settings.
+
+    Those settings divide an action into tiny steps, and with many keys it would then take minutes. So they take turns.
+    """
+    faults = list_custom_faults(test.system_class)
+    has_stress = any(faults[name].stress_settings for name in situation.select(*situation.custom))
+    return may_draw_preload(test) and (not has_stress or rotation % 2 == 1)
 
 
 def allow_preload_s(key_count: int) -> float:

@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.harness.definition import options, presets, profiles
-from splitbrain.harness.definition.preload import draw_preload
+from splitbrain.harness.definition.preload import draw_preload, preloads_for_actions, repeats_actions
 from splitbrain.harness.definition.presets import Variation
 from splitbrain.harness.definition.test import (
     MAX_OPERATIONS,
@@ -69,7 +69,9 @@ def _explore(test: Test, exploration: Exploration) -> Test:
         return _apply_load(replace(test, nemesis=()), asked, exploration.given)
 
     specs = tuple(spec for spec in test.nemesis if spec.name in situation.faults)
-    drawn = replace(test, nemesis=specs, tuning=_draw_stress(test, profile))
+    has_many_keys = repeats_actions(profile, situation) and preloads_for_actions(test, situation, rotation)
+    stressed_actions = situation.actions if profile == profiles.ACTIONS and not has_many_keys else []
+    drawn = replace(test, nemesis=specs, tuning=_draw_stress(test, profile, stressed_actions))
     if profile == profiles.MIX:
         if test.simulates_raft:
             drawn = _apply_preset(drawn, presets.select_preset(rotation))
@@ -144,7 +146,7 @@ def _allow_retries(test: Test, asked: Variation) -> Test:
     )
 
 
-def _draw_stress(test: Test, profile: str) -> str | None:
+def _draw_stress(test: Test, profile: str, actions: Sequence[str]) -> str | None:
     """Return the test's tuning, in most runs together with the adapter's settings that make rare events frequent."""
     system = test.system_class
     random = Random(f"{test.seed}/stress")
@@ -152,8 +154,7 @@ def _draw_stress(test: Test, profile: str) -> str | None:
     if test.tuning == options.RANDOM_TUNING or not is_stressed:
         return test.tuning
     drawn = dict(system.draw_tuning(random, test.concurrency))
-    if profile == profiles.ACTIONS:
-        drawn |= draw_fault_stress(system, find_situation(test).actions, random)
+    drawn |= draw_fault_stress(system, actions, random)
     settings = merge_settings(test, drawn)
     if settings == test.settings():
         return test.tuning

@@ -35,7 +35,7 @@ from splitbrain.harness.workloads.pace import find_first_value
 
 _DRAWN_S = 3.0
 """How long a profile of `explore` preloads, from the first success on."""
-_ACTION_KEYS = 2000
+_ACTION_KEYS = 1000
 _ACTION_S = 15.0
 """The same for a run that repeats actions. Even a slow system gets enough keys for calls to overlap with updates."""
 _MAX_DRAWN_STREAMS = 100
@@ -161,7 +161,7 @@ class _Writer:
         self._test = session.test
         self._workload = workload
         self._clients = clients
-        self._is_for_actions = repeats_actions(self._test, find_situation(self._test))
+        self._is_for_actions = repeats_actions(self._test.profile, find_situation(self._test))
         self._drawn_s = _ACTION_S if self._is_for_actions else _DRAWN_S
         self._wanted = self._choose_key_count()
         self._keys = self._create_keys()

@@ -11,11 +11,12 @@ from collections.abc import Collection, Sequence
 from random import Random
 
 from splitbrain.harness.checks.exercised import PAIR, PairRow, Request, report_unmet
+from splitbrain.harness.definition.preload import may_draw_preload
 from splitbrain.harness.definition.profiles import ACTIONS, Situation, list_rotation
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.explore.actions import is_stop, list_items, name_fault
-from splitbrain.harness.explore.conditions import list_for_action
+from splitbrain.harness.explore.conditions import REPEATED, list_for_action
 from splitbrain.harness.explore.memory import Memory
 from splitbrain.harness.explore.pairs import FailedPair, Pair, Pairs, list_roles, list_steps, rank_pair
 from splitbrain.harness.gaps import Effect, Gap
@@ -36,6 +37,8 @@ class PairRounds:
         self._test = test
         self._memory = memory
         self._campaign = campaign
+        self._lacks_keys = may_draw_preload(test.as_requested) and not test.draws_preload
+        """Whether other seeds have many keys, so that this run leaves the repeated actions to them."""
         self._random = Random(f"{test.seed}/pairs")
         self._pairs: list[Pair] = []
         self._uncalled: dict[str, list[str]] = {}
@@ -79,8 +82,8 @@ class PairRounds:
 
             if self._began_s is None:
                 self._began_s = elapsed_s
-            working = [pair for pair in self._pairs if pair.action in self._working_roles and pair.action in possible]
-            pairs = [pair for pair in working if not self._avoids(sweep.pairs, pair)]
+            playable = [pair for pair in self._pairs if self._can_play(pair, possible)]
+            pairs = [pair for pair in playable if not self._avoids(sweep.pairs, pair)]
             has_untried = not all(map(sweep.pairs.count_tries, pairs))
             comes_first = has_untried and elapsed_s < min(self._began_s + _FIRST_PASS_SHARE * limit_s, limit_s)
             has_turn = elapsed_s < limit_s and self._random.random() < _LATER_SHARE
@@ -103,10 +106,14 @@ class PairRounds:
             if action in possible and not self._avoids(known, Pair(action)):
                 return Pair(action), self._prefer_failed_role(known, Pair(action), roles)
         for pair, failure in self._list_due(known):
-            is_possible = pair.action in self._working_roles and pair.action in possible
-            if is_possible and (has_time or not self._played[str(pair)]):
+            if self._can_play(pair, possible) and (has_time or not self._played[str(pair)]):
                 return pair, failure.role
         return None
+
+    def _can_play(self, pair: Pair, possible: Collection[str]) -> bool:
+        if pair.condition == REPEATED and self._lacks_keys:
+            return False
+        return pair.action in self._working_roles and pair.action in possible
 
     def _prefer_failed_role(self, known: Pairs, pair: Pair, roles: Sequence[str]) -> str:
         failed = (failure.role for failure in known.failures if failure.name == str(pair) and failure.role in roles)

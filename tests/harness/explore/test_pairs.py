@@ -128,7 +128,16 @@ def test_earlier_revisions_keep_their_profiles_and_faults():
     tests = [define(old, seed) for seed in range(1, 13)]
     assert [test.profile for test in tests] == list(profiles.PROFILES)
     assert not any(spec.name == "packets" for test in tests[:-1] for spec in test.nemesis)
-    assert (define(new, 1).profile, define(new, 1).draws_preload) == ("points-actions", True)
+    assert define(new, 1).profile == "points-actions"
+
+
+@pytest.mark.parametrize(
+    ("system", "expected"), [("etcd", [(False, True), (True, False)]), ("redis", [(True, False), (True, False)])]
+)
+def test_many_keys_take_turns_with_the_stress_settings_of_actions(system, expected):
+    options = Options(env="local", nodes=3, system=system, nemesis="explore:points-actions")
+    tests = [define(options, seed) for seed in (1, 2)]
+    assert [(test.draws_preload, test.settings().get("batches") == "tiny") for test in tests] == expected
 
 
 def test_elections_depose_leaders_with_requests_in_flight():
