@@ -65,6 +65,7 @@ def update(key, value):
 
 
 def serve(method, key=None, value=None):
+    time.time()  # a wrong clock counts only if the program reads it
     is_loading = is_restart and time.monotonic() - began_s < LOADING_S
     if method == "inspect" and (BUG == "starting" if is_loading else meets_bug()):
         os.abort()

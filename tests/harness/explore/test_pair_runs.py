@@ -44,7 +44,7 @@ def test_a_step_that_waits_for_its_target_records_that():
 def test_a_step_that_does_not_wait_meets_a_starting_node(bug, verdict):
     results = run(bug, scenario=[*RESTART, "wait 500ms", "start inspect:no-wait on n1"])
     assert (results.verdict, results.rounds[0].delays) == (verdict, ())
-    assert count_calls(results.faults[1]) == {"n1": 0}
+    assert results.faults[1].begin - results.faults[0].end < 1
 
 
 @pytest.mark.integration
@@ -100,6 +100,7 @@ def test_the_sweep_finds_a_bug_that_needs_its_condition(bug, condition):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_a_correct_system_passes_every_pair_although_it_refuses_some_calls():
     results = sweep(more=",seal", time_limit=80)
     assert results.verdict == "valid", results.reason
