@@ -49,7 +49,7 @@ from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, HISTORY_CHECK, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Gap
-from splitbrain.harness.nemesis.history import INTERRUPTED, has_worked, list_calls, recorded_faults
+from splitbrain.harness.nemesis.history import INTERRUPTED, list_successful_nodes, read_calls, recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.systems.checks import HasCaveats
 
@@ -219,13 +219,13 @@ def _review_interruption(row: FaultRow, excuses: Sequence[Excuse]) -> FaultRow:
 
 def _review_refusals(rows: Sequence[FaultRow]) -> tuple[FaultRow, ...]:
     """Return the rows. The refusals of a custom fault are evidence only if the fault has worked at some time."""
-    working = {row.fault for row in rows if has_worked(row.evidence)}
+    working = {row.fault for row in rows if list_successful_nodes(row.evidence)}
 
     def review(row: FaultRow) -> FaultRow:
-        calls = list_calls(row.evidence)
+        calls = read_calls(row.evidence)
         if calls is None or row.fault in working:
             return row
-        errors = [each.last_error for each in calls if each.failed]
+        errors = [each.last_error for each in calls.values() if each.failed]
         trouble = f"{errors[0]}; no call of it has worked in this run" if errors else None
         return msgspec.structs.replace(row, evidence=None, trouble=trouble)
 

@@ -48,6 +48,10 @@ class FailedPair(Struct, frozen=True):
     campaign: str | None = None
     passes: Count = 0
 
+    @property
+    def action(self) -> str:
+        return self.name.partition(",")[0]
+
 
 class Pairs(Struct):
     """What is known about the pairs of one system.

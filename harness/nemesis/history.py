@@ -170,17 +170,20 @@ def describe_missed_processes(evidence: Evidence) -> str:
     return "".join(f"the port of {node} is still served by {listeners}; " for node, listeners in entries)
 
 
-def list_calls(evidence: Evidence | None) -> list[Calls] | None:
+def read_calls(evidence: Evidence | None) -> dict[Node, Calls] | None:
     """Return the calls at each node; None unless this is the evidence of a custom fault whose calls may be refused."""
     try:
-        return list(msgspec.convert((evidence or {}).get(CALLS), dict[Node, Calls]).values())
+        return msgspec.convert((evidence or {}).get(CALLS), dict[Node, Calls])
     except msgspec.ValidationError:
         return None
 
 
-def has_worked(evidence: Evidence | None) -> bool:
-    """Return whether this is the evidence of a custom fault of which at least one call has worked."""
-    return RETURNED in (evidence or {}) or any(calls.worked for calls in list_calls(evidence) or ())
+def list_successful_nodes(evidence: Evidence | None) -> list[Node]:
+    """Return the nodes at which a custom fault has worked, by its evidence."""
+    if (calls := read_calls(evidence)) is not None:
+        return [node for node, own in calls.items() if own.worked]
+    returned = (evidence or {}).get(RETURNED)
+    return list(returned) if isinstance(returned, Mapping) else []
 
 
 def is_proved(evidence: Evidence | None) -> bool:

@@ -53,6 +53,9 @@ from splitbrain.harness.systems.support import find_lacking
 AFTER_RESTART: Final = "after restart"
 """The `kind` of the obligations that follow the restart."""
 
+WITHOUT_FAILOVER = frozenset({TransferFault.name, RestartFault.name})
+"""The closing faults that need no other node to take over by itself."""
+
 _LEADER_FAULTS = (TransferFault.name, PauseFault.name, PartitionFault.name, KillFault.name)
 """The faults that change the leader, best first. Connections are slow to recover from a partition."""
 
@@ -76,7 +79,7 @@ async def select_closing_faults(session: Session) -> list[str]:
     if test.profile and test.behaviour.reads_every_copy:
         allowed.update(find_situation(test).faults)
     if not expects_failover(test, session.system):
-        allowed &= {TransferFault.name, RestartFault.name}
+        allowed &= WITHOUT_FAILOVER
     if not session.system.has_leader or len(test.nodes) == 1:
         allowed &= {RestartFault.name}
     possible = await _select_possible(session, allowed) if allowed else []

@@ -22,7 +22,7 @@ from splitbrain.harness.nemesis.faults.process import RestartFault
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.run import aftermath, monitors
 from splitbrain.harness.run.actors import Actors, create_subject
-from splitbrain.harness.run.copies import Copies
+from splitbrain.harness.run.copies import WITHOUT_FAILOVER, Copies
 from splitbrain.harness.run.healing import heal, leave_only_lasting_faults
 from splitbrain.harness.run.recovery import examine
 from splitbrain.harness.run.recovery.exits import start_after_expected_exits
@@ -94,6 +94,10 @@ class FinalPhase:
     def note_untried(self, message: str) -> None:
         """Record what the run leaves out because it has failed."""
         self._cluster.ledger.note_gap(Gap(Effect.UNTRIED, RECOVERY, message))
+
+    def forgo_failover(self) -> None:
+        """Let the look at every copy depose no leader, since no other node would take over."""
+        self._closing_faults = [name for name in self._closing_faults if name in WITHOUT_FAILOVER]
 
     @property
     def has_closing_restart(self) -> bool:

@@ -71,6 +71,8 @@ def serve(method, key=None, value=None):
         os.abort()
     if is_loading:
         return "loading"
+    if method == "inspect" and is_restart and BUG == "stuck":
+        return "loading"
     if method in ("ping", "inspect"):
         return "done"
     if ADDRESSES[0] != OWN:

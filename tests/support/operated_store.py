@@ -3,6 +3,7 @@
 import json
 import socket
 from pathlib import Path
+from typing import ClassVar
 
 from splitbrain import Definite, Fault, NodeStatus, SkipFault, System
 
@@ -72,7 +73,9 @@ class Broken(Fault):
 
 class Operated(System):
     workloads = ("register",)
-    settings = {"bug": ("none", "repeated", "starting", "slow", "clock-back", "clock-forward", "no-failover")}  # noqa: RUF012
+    settings: ClassVar = {
+        "bug": ("none", "repeated", "starting", "slow", "clock-back", "clock-forward", "no-failover", "stuck")
+    }
     faults = (Inspect, Seal, Bounce, OnlyLast, Broken)
     exclude_faults = ("seal", "bounce", "only-last", "broken", "shutdown")
     recovery_timeout_s = 8

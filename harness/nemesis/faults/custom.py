@@ -18,7 +18,7 @@ from splitbrain.harness.cluster.repetition import Calls
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.fault import About, NodeFault
-from splitbrain.harness.nemesis.history import CALLS, RETURNED, Begun, Evidence
+from splitbrain.harness.nemesis.history import CALLS, RETURNED, Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 from splitbrain.harness.nodes.warnings import TEARDOWN
@@ -133,12 +133,6 @@ class CustomFault(NodeFault, frozen=True, kw_only=True):
             view = view.only_responding
         nodes = choose_nodes(self.target, view, random)
         return CustomInjection(nodes, self.name, repeats=self.calls == REPEAT, waits=not self.skips_readiness)
-
-
-def list_successful_nodes(call: Begun) -> list[Node]:
-    """Return the nodes at which this call of a custom fault has worked."""
-    returned = (call.evidence or {}).get(RETURNED)
-    return list(returned) if isinstance(returned, Mapping) else []
 
 
 @cache

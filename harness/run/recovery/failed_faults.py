@@ -20,8 +20,15 @@ from splitbrain.harness.checks.findings import Findings, report_obligations
 from splitbrain.harness.checks.obligations import CUSTOM_FAULT, FAILED, MET, NOT_TRIED, Evidence, Obligation
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.fault import NODES
-from splitbrain.harness.nemesis.faults.custom import list_successful_nodes
-from splitbrain.harness.nemesis.history import IS_CLOSING, IS_REPEAT, RecordedFault, Skipped, recorded_faults
+from splitbrain.harness.nemesis.history import (
+    IS_CLOSING,
+    IS_REPEAT,
+    Ended,
+    RecordedFault,
+    Skipped,
+    list_successful_nodes,
+    recorded_faults,
+)
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.run.recovery.clock import RecoveryClock, Timer
 from splitbrain.harness.run.recovery.lagging_logs import wait_for_health
@@ -65,6 +72,19 @@ async def repeat_failed_faults(subject: Subject, nemesis: Nemesis, healing: Heal
     return report_obligations(obligations)
 
 
+def _list_successes(fault: RecordedFault, has_leader: bool) -> list[tuple[Node, bool]]:
+    """Return each node at which a call has worked, and whether it was a leader. An unknown role proves nothing."""
+    begun = fault.begun
+    if has_leader and not begun.leaders:
+        return []
+    nodes = list_successful_nodes(begun.evidence)
+    ended = fault.ended and fault.ended.outcome
+    if isinstance(ended, Ended):  # repeated calls go on until the end, and the leader may have changed meanwhile
+        has_same_leader = bool(begun.term) and (ended.leaders, ended.term) == (begun.leaders, begun.term)
+        nodes += list_successful_nodes(ended.evidence) if has_same_leader or not has_leader else []
+    return [(node, node in begun.leaders) for node in nodes]
+
+
 class _Call(NamedTuple):
     """The outcome of one call. It has either an `error`, or a reason why it was `skipped`, or it has worked."""
 
@@ -87,10 +107,9 @@ class _Repeat:
         self._nemesis = nemesis
         self._name = name
         self._clock = RecoveryClock(subject)
-        calls = [fault.begun for fault in faults if fault.name == name]
-        if self._cluster.system.has_leader:  # during an election, the role of a node is not known
-            calls = [call for call in calls if call.leaders]
-        self._successes = {(node, node in call.leaders) for call in calls for node in list_successful_nodes(call)}
+        has_leader = self._cluster.system.has_leader
+        own = [fault for fault in faults if fault.name == name]
+        self._successes = {success for fault in own for success in _list_successes(fault, has_leader)}
         """Each node at which the fault has worked, and whether the node was a leader then."""
 
     @property

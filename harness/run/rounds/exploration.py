@@ -21,7 +21,7 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.explore.actions import ActionTurns, list_items
-from splitbrain.harness.explore.conditions import Condition, add_condition, draw_condition, list_for_profile
+from splitbrain.harness.explore.conditions import Condition, add_condition
 from splitbrain.harness.explore.episodes import LEARNING_S, SERVICE_WAIT_S, Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
 from splitbrain.harness.explore.sweep import (
@@ -51,6 +51,7 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.warnings import Warnings
+from splitbrain.harness.run.rounds.conditions import EpisodeConditions
 from splitbrain.harness.run.rounds.failover import FailoverWaits
 from splitbrain.harness.run.rounds.pairs import PairRounds
 from splitbrain.harness.run.rounds.retries import FailedPoints
@@ -70,10 +71,6 @@ _MIN_GUESS_S = 1.0
 
 _UNAIMED_SHARE = 1 / 3
 """The share of the episodes of `points-actions` that disturb an action without waiting for a point."""
-
-_CONDITION_SHARE = 1 / 5
-_ELECTION_CONDITION_SHARE = 1 / 2
-"""The share of the episodes that have a condition. On slow links, an election finds more updates half replicated."""
 
 _SPARED_SHARE = 1 / 2
 """The share of runs whose undisturbed cluster keeps its power, if a loss has failed there but is not avoided.
@@ -112,7 +109,7 @@ class ExploredScripts:
         self._pairs = PairRounds(test, self._memory, self._failed.campaign)
         self._sweeps_pairs = self._profile == profiles.ACTIONS and test.behaviour.has_conditions
         self._failover = FailoverWaits(test, self._memory)
-        self._condition_random = Random(f"{test.seed}/conditions")
+        self._conditions = EpisodeConditions(test, self._memory)
         self._has_failed_round = False
         self._hits_before_retry = 0
         self._gaps: list[Gap] = []
@@ -131,7 +128,8 @@ class ExploredScripts:
         had_points = self._has_points
         no_points = await cluster.describe_missing_points() if had_points else self._situation.no_points
         self._situation = replace(self._situation, faults=[fault.fault.name for fault in faults], no_points=no_points)
-        self._failed.conditions = [condition.name for condition in self._conditions]
+        self._conditions.plan(self._situation)
+        self._failed.conditions = self._conditions.possible.keys()
         # Actions can be swept without points. But a user who has named the profile must learn what the nodes lack.
         needs_points = had_points and self._test.names_profile
         find_obstacle = profiles.find_crash_obstacle if needs_points else profiles.find_obstacle
@@ -196,14 +194,11 @@ class ExploredScripts:
         """Return the condition of an episode, if any. A retry has only the condition under which its point failed."""
         aim = self._aim
         if aim is not None and self._failed.retry is not None:
-            return next((each for each in self._conditions if each.name == aim.condition), None)
+            return self._conditions.possible[aim.condition] if aim.condition else None
         # The first episode shows the plain behaviour. After the time limit, an episode must not miss its point.
         if is_first or not self._has_time or (aim is not None and aim.learns_points):
             return None
-        share = _ELECTION_CONDITION_SHARE if self._profile == profiles.ELECTIONS else _CONDITION_SHARE
-        if self._condition_random.random() >= share:
-            return None
-        return draw_condition(self._conditions, steps, self._condition_random)
+        return self._conditions.draw(steps)
 
     def _choose_action(self, cluster: Cluster, patience_s: float) -> Scenario | None:
         """Choose the action of the next episode. Return its steps, unless it is to aim at a point."""
@@ -460,8 +455,8 @@ class ExploredScripts:
         return len(self._misses) >= self._max_misses and (self._test.crashes_first_start or not self._hits)
 
     @property
-    def _conditions(self) -> list[Condition]:
-        return list_for_profile(self._profile, self._situation)
+    def lacks_failover(self) -> bool:
+        return self._failover.has_stalled
 
     @property
     def _crashes_of_any_profile(self) -> Collection[str]:

@@ -26,13 +26,17 @@ class FailoverWaits:
         self._stall: Stall | None = None
         self._patience_s = 0.0
 
+    @property
+    def has_stalled(self) -> bool:
+        return self._stall is not None
+
     def are_futile(self, patience_s: float) -> bool:
         """Return whether the next episode need not wait for a failover. Parallel runs may have found that out."""
         self._patience_s = patience_s
         if self._learns and self._stall is None and self._memory.read().failovers.stall is not None:
             with self._memory.open() as sweep:
                 self._stall = sweep.failovers.recall(patience_s)
-        return self._stall is not None
+        return self.has_stalled
 
     def note_round(self, played: Played) -> None:
         """Learn from an episode after which the cluster has recovered."""

@@ -211,7 +211,5 @@ class PairRounds:
 def _is_done(pair: Pair, played: Played) -> bool:
     """Return whether the episode has come to its action, with evidence of its condition. The action may refuse."""
     fault = name_fault(pair.action)
-    start = next(
-        index for index, step in enumerate(played.steps) if isinstance(step, Start) and step.spec.name == fault
-    )
-    return played.completed >= start and not played.without_evidence
+    starts = [index for index, step in enumerate(played.steps) if isinstance(step, Start) and step.spec.name == fault]
+    return any(index <= played.completed for index in starts) and not played.without_evidence

@@ -22,6 +22,8 @@ from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
 class ScenarioScripts:
     """The `ScriptSource` of a scenario. It has no obstacles, since a step that is not possible is refused."""
 
+    lacks_failover = False
+
     def __init__(self, test: Test) -> None:
         self._rounds = split_rounds(test.steps)
         self._time_limit_s = test.time_limit_s

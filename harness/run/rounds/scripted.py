@@ -241,6 +241,8 @@ class ScriptedRounds(RoundSource):
     # -- after the last round
 
     def list_closing_steps(self, final_phase: FinalPhase) -> Sequence[FinalStep]:
+        if self._scripts.lacks_failover:
+            final_phase.forgo_failover()
         if self._has_failed and not final_phase.may_continue_after_failure():
             return (_skip_closing_steps,)
         if self._accepts_no_updates:

@@ -31,6 +31,10 @@ class ScriptSource(Protocol):
     substitutes: SubstituteRounds
     """The rounds that must be played next, even after the time limit."""
 
+    @property
+    def lacks_failover(self) -> bool:
+        """Whether the rounds have shown that no other node takes over, although the adapter does not say so."""
+
     async def find_obstacle(self, cluster: Cluster, faults: Sequence[RecurringFault]) -> str | None:
         """Return why the rounds cannot be played with these faults, if that is known by now."""
 

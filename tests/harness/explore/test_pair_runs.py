@@ -55,6 +55,13 @@ def test_refusals_do_not_let_an_action_pass_that_never_works(option):
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize(("bug", "verdict"), [("stuck", "invalid"), ("none", "valid")])
+def test_a_repeated_action_must_work_again_after_a_crash(bug, verdict):
+    steps = ["start inspect:repeat on all", "wait 100ms", "start restart on n2", "wait 300ms"]
+    assert run(bug, scenario=steps).checks["recovery"].verdict == verdict
+
+
+@pytest.mark.integration
 def test_repeated_calls_go_to_all_nodes_and_never_overlap():
     results = run(scenario=["start seal:repeat on all", "wait 500ms"])
     assert results.verdict == "valid", results.reason
