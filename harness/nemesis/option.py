@@ -356,10 +356,15 @@ def format_nemesis(specs: Sequence[NemesisSpec], exploration: Exploration | None
 
 def format_spec(spec: NemesisSpec) -> str:
     """Return the spec as one item of `--nemesis`, including its interval."""
+    return f"{format_item(spec)}:{_INTERVAL}={format_number(spec.interval_s)}"
+
+
+def format_item(spec: NemesisSpec) -> str:
+    """Return the spec without its interval, as a step of a scenario has it."""
     lasting = f":{_LASTING}" if spec.lasting else ""
     implied = _implied_kind(fault_type(spec.name), spec.given)  # redundant next to its parameter
     options = {key: value for key, value in spec.given.items() if (key, value) != ("kind", implied)}
-    return f"{format_fault(spec.name, options)}{lasting}:{_INTERVAL}={format_number(spec.interval_s)}"
+    return f"{format_fault(spec.name, options)}{lasting}"
 
 
 def format_fault(name: str, request: Mapping[str, object]) -> str:

@@ -25,7 +25,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import UNRESERVED_FAULTS, fault_type
 from splitbrain.harness.nemesis.fault import AT, ON, find_target, find_trigger_problem, has_trigger
 from splitbrain.harness.nemesis.faults.custom import NO_WAIT, REPEAT, CustomFault
-from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_fault, parse_single_fault
+from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_item, parse_single_fault
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.nemesis.units import format_number, time_ms
 from splitbrain.harness.safety.escape import short
@@ -141,7 +141,7 @@ class Start(Struct, frozen=True):
     in_background: bool = False
 
     def __str__(self) -> str:
-        fault = format_fault(self.spec.name, self.spec.given) + (":lasting" if self.spec.lasting else "")
+        fault = format_item(self.spec)
         start = f"start {fault} on {', '.join(self.roles)}" if self.roles else f"start {fault}"
         return f"{start} {IN_BACKGROUND}" if self.in_background else start
 

@@ -12,7 +12,9 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from splitbrain.harness.cluster.repetition import Calls
 from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.history import CALLS
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import Count
@@ -56,6 +58,15 @@ def _describe_clock_reads(record: object) -> str | None:
     return None if reads is None else f"{reads.wall:,} wall and {reads.monotonic:,} monotonic"
 
 
+def _describe_calls(record: object) -> str | None:
+    calls = convert_or_none(record, Calls)
+    if calls is None:
+        return None
+    counts = {"worked": calls.worked, "skipped": calls.skipped, "failed": calls.failed}
+    text = ", ".join(f"{count:,} {outcome}" for outcome, count in counts.items() if count)
+    return f"{text}; last: {short(calls.last_error)}" if calls.last_error else text
+
+
 def _describe_process(record: object) -> str | None:
     return f"pid {record}" if type(record) is int else None
 
@@ -86,6 +97,7 @@ _DESCRIBE_RECORD: Mapping[tuple[str, str], Callable[[object], str | None]] = {
 _LABELS = {
     "agreed": "the leader agreed to hand over to",
     "applied": "log entries applied by",
+    "calls": "calls at",
     "delayed": "syncs delayed on",
     "failed": "disk operations failed on",
     "free_bytes": "bytes free on",
@@ -135,7 +147,7 @@ def _describe_measurement(fault: str, name: str, records: object) -> str:
     label = _LABELS.get(name, name.replace("_", " "))
     if not isinstance(records, dict):
         return f"{label} {_format_value(records)}"
-    describe = _DESCRIBE_RECORD.get((fault, name), _format_value)
+    describe = _describe_calls if name == CALLS else _DESCRIBE_RECORD.get((fault, name), _format_value)
     nodes = []
     for node, record in records.items():
         text = describe(record) or _format_value(record)

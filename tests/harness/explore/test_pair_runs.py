@@ -6,6 +6,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.report.evidence import describe_evidence
 from support import SUPPORT
 from support.layers import require_layers
 from support.local_commands import run_command
@@ -65,7 +66,9 @@ def test_a_repeated_action_must_work_again_after_a_crash(bug, verdict):
 def test_repeated_calls_go_to_all_nodes_and_never_overlap():
     results = run(scenario=["start seal:repeat on all", "wait 500ms"])
     assert results.verdict == "valid", results.reason
-    assert min(count_calls(results.faults[0]).values()) > 5
+    counts = count_calls(results.faults[0])
+    assert min(counts.values()) > 5
+    assert f"n2 ({counts['n2']} worked)" in describe_evidence(results.faults[0])
 
 
 @pytest.mark.integration
