@@ -29,7 +29,7 @@ MIN_TIME_LIMIT_S: Final = 5
 
 _FULL = math.inf
 _LIMITS_S: Sequence[float] = (_FULL, *range(int(DEFAULT_TIME_LIMIT_S), MIN_TIME_LIMIT_S - 1, -1))
-"""What may replace the default time limit, longest first. Unlike the default itself, `_FULL` lets `nested` go on."""
+"""What may replace the default time limit, longest first. Unlike the default itself, `_FULL` lets `nested` continue."""
 
 _GUESSED_OVERHEAD_S = 30.0
 _GUESSED_SIMULATION_S = 10.0

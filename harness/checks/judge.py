@@ -107,7 +107,7 @@ def judge(
     if observations.layer_failure is not None or is_history_in_doubt:  # a violation would be withdrawn
         on_violation = _do_nothing
     faults = tuple(_review_interruption(row, observations.excuses) for row in _list_faults(events, observations))
-    faults = _review_refusals(faults)
+    faults = _review_refusals(test, faults)
     requests = Requests(test, observations, faults, events)
     exits = find_unexplained_exits(observations.exits or (), observations.excuses)
 
@@ -217,7 +217,7 @@ def _review_interruption(row: FaultRow, excuses: Sequence[Excuse]) -> FaultRow:
     return msgspec.structs.replace(row, evidence=None, trouble=f"{row.evidence[INTERRUPTED]}; {advice}")
 
 
-def _review_refusals(rows: Sequence[FaultRow]) -> tuple[FaultRow, ...]:
+def _review_refusals(test: Test, rows: Sequence[FaultRow]) -> tuple[FaultRow, ...]:
     """Return the rows. The refusals of a custom fault are evidence only if the fault has worked at some time."""
     working = {row.fault for row in rows if list_successful_nodes(row.evidence)}
 
@@ -225,7 +225,8 @@ def _review_refusals(rows: Sequence[FaultRow]) -> tuple[FaultRow, ...]:
         calls = read_calls(row.evidence)
         if calls is None or row.fault in working:
             return row
-        errors = [each.last_error for each in calls.values() if each.failed]
+        # An episode may well draw an action that the system always skips. Unless the user has named it, that is fine.
+        errors = [each.last_error for each in calls.values() if each.failed or test.names_fault(row.fault)]
         trouble = f"{errors[0]}; no call of it has worked in this run" if errors else None
         return msgspec.structs.replace(row, evidence=None, trouble=trouble)
 
@@ -267,7 +268,7 @@ def _name_earlier_crashes(
 
     def explain(name: str, check: Check) -> Check:
         onset_s = onsets.date_first(name, check)
-        check = name_condition(check, observations.rounds, onset_s)
+        check = name_condition(check, observations, onset_s)
         check = name_point(check, find_last_hit(faults, observations.rounds, onset_s))
         return name_unsynced_files(check, list_earlier_faults(faults, onset_s)) if test.tests_first_start else check
 

@@ -77,6 +77,7 @@ class RunObservations(msgspec.Struct):
     - `layer_failure`: how the disk or clock layer failed. The ledger then has a doubt about every check.
     - `custom_checks`: the row of each of the adapter's checks.
     - `rounds`: the rounds of a scenario so far.
+    - `failed_round`: the round whose failure has ended the rounds, if any.
     - `single_update_indexes`: the indexes of the `rounds` in which the harness gave each key only one update.
     - `missing_update`: why an episode could not begin, although the cluster was healed.
     - `is_first_start`: whether the faults hit the first start. An earlier cluster has then served clients without them.
@@ -114,6 +115,7 @@ class RunObservations(msgspec.Struct):
     custom_checks: Mapping[str, Check] = {}
     rounds: Sequence[Round] = ()
     single_update_indexes: set[int] = set()
+    failed_round: Round | None = None
     missing_update: str | None = None
     is_first_start: bool = False
     points: Mapping[str, int] | None = None

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct, convert
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.exercised import PointRow
-from splitbrain.harness.checks.observations import Round
+from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.onset import Onsets
 from splitbrain.harness.checks.outcome import (
     Check,
@@ -114,10 +114,16 @@ def name_point(check: Check, hit: PointHit | None) -> Check:
     return explain_failure(check, sentence)
 
 
-def name_condition(check: Check, rounds: Sequence[Round], onset_s: float) -> Check:
-    """Return a failed check with the condition of the episode in which it failed in its reason, if that had one."""
-    condition = next((played.condition for played in rounds if played.begin <= onset_s <= played.end), None)
-    return explain_failure(check, f"The condition of that episode was: {condition}.") if condition else check
+def name_condition(check: Check, observations: RunObservations, onset_s: float) -> Check:
+    """Return a failed check with the condition of its episode in its reason, if that had one.
+
+    The steps after the last round may show the damage of the round that failed once more.
+    """
+    rounds = (played for played in observations.rounds if played.begin <= onset_s <= played.end)
+    episode = next(rounds, observations.failed_round)
+    if episode is None or episode.condition is None:
+        return check
+    return explain_failure(check, f"The episode that failed had this condition: {episode.condition}.")
 
 
 class _Loss(Struct, frozen=True):

@@ -121,7 +121,7 @@ class Cluster(LiveNodes):
                     if isinstance(environment, Deployment) and environment.abandon_jobs():
                         continue
                     details = [diagnosis or problem]
-                    details += await self._describe_unfinished_hook()
+                    details += [hook for hook in await self._describe_unfinished_hook() if hook != diagnosis]
                     if diagnose is None:
                         details += await self._describe_first_wrong_address()
                     details += await self.describe_last_output(environment.nodes, "last printed")
@@ -166,7 +166,7 @@ class Cluster(LiveNodes):
         `EnvironmentFailure` if the machine of a silent node is lost, which is not the cluster's fault. Damaged nodes
         that refuse to work are left out, and noted in `DamagedNodes.absent`.
 
-        `on_poll` gets the statuses whenever the wait goes on. Without `awaits_logs`, no node needs to catch up.
+        `on_poll` gets the statuses whenever the wait continues. Without `awaits_logs`, no node needs to catch up.
         """
         nodes = self.environment.nodes
         target_by_term = dict[int, int]()

@@ -18,7 +18,7 @@ from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.start_hook import HookError, call_start_hook, has_start_hook
+from splitbrain.harness.systems.start_hook import HookError, call_start_hook, explain_ignored_hook, has_start_hook
 
 _POLL_S = 0.1
 
@@ -51,6 +51,8 @@ class StartHooks:
     def begin(self) -> None:
         """Call the hook from now on, in the background, and also for the starts so far."""
         environment = self._environment
+        if reason := explain_ignored_hook(self._system):
+            environment.warnings.add("after_start", reason, "correct its parameters, or give it another name")
         if not has_start_hook(self._system):
             return
         if not environment.has_processes:
@@ -65,7 +67,7 @@ class StartHooks:
     async def _watch(self, node: Node) -> None:
         environment = self._environment
         while True:
-            with suppress(EnvironmentFailure):  # whoever needs the node's machine reports that it is lost
+            with suppress(EnvironmentFailure):  # the next observation of the node reports that its machine is lost
                 start = await self._find_start(node)
                 is_due = not (start.has_succeeded or start.is_calling)
                 if is_due and await environment.is_running(node):

@@ -167,7 +167,7 @@ def describe_impossible(names: Sequence[str], situation: Situation) -> dict[str,
         if obstacle := find_obstacle(name, situation):
             groups.setdefault(obstacle, []).append(name)
         elif obstacle := find_crash_obstacle(name, situation):
-            groups.setdefault(obstacle, []).append(f"the crashes of {name}")
+            groups.setdefault(obstacle, []).append(f"{name} (only its crashes)")
     every = ", ".join(POINT_PROFILES)
     return {f"profile {', '.join(group).replace(every, POINTS)}": obstacle for obstacle, group in groups.items()}
 

@@ -47,7 +47,7 @@ def _prolong_actions(test: Test) -> Test:
 
 
 def allow_first_calls_s(test: Test) -> float:
-    """Return how long `points-actions` may go on after its time limit, to call each of the test's actions once."""
+    """Return how long `points-actions` may continue after its time limit, to call each of the test's actions once."""
     if not test.explore or not test.behaviour.has_conditions:
         return 0.0
     actions = find_situation(test).actions

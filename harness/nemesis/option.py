@@ -263,7 +263,7 @@ def _parse_options(fault: type[Fault], words: Sequence[str]) -> dict[str, str | 
     for word in words:
         key, value = _parse_option(fault, word)
         if key in options:
-            raise ValueError(f"duplicate {key}")
+            raise ValueError(f"duplicate {fault.flags.get(key, key)}")
         options[key] = value
     if find_target(fault, options) == SOURCE and not options.keys() & TRIGGERS:
         raise ValueError(f"{SOURCE} is the node that triggers the fault, so it needs {ON}=PATTERN or {AT}=PATTERN")
@@ -297,6 +297,8 @@ def _parse_option(fault: type[Fault], word: str) -> tuple[str, str | float]:
         return name, _parse_pattern(fault, word)
     if name in fault.text_parameters and text:
         return name, text
+    if name in fault.flags.values():
+        raise ValueError(f"{name} takes no value; write {fault.name}:{name}")
     if name not in fault.parameters:
         raise ValueError(f"unknown parameter {name}; {_format_usage(fault)}")
     return name, fault.parameters[name].parse(text)

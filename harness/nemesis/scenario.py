@@ -309,6 +309,8 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
         return _move_to_background(start, custom) if match[3] else start
     if match := re.fullmatch(r"(begin +to +)?stop +([^\s:]+)", text):
         return BeginToStop(match[2]) if match[1] else Stop(match[2])
+    if match := re.fullmatch(r"stop +([^\s:]+):\S*", text):
+        raise ValueError(f"a fault is stopped by its name alone; write `stop {short(match[1])}`")
     raise ValueError(f"write {_FORMS}")
 
 

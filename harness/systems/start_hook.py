@@ -29,6 +29,14 @@ def has_start_hook(system: System) -> bool:
     return True
 
 
+def explain_ignored_hook(system: System) -> str | None:
+    """Return why the adapter's method `after_start` is never called, or None if it is called or absent."""
+    is_method = callable(system.after_start) and type(system).after_start is not System.after_start
+    if is_method and not has_start_hook(system):
+        return "`after_start` is never called, since it does not take (self, node, nodes)"
+    return None
+
+
 async def call_start_hook(system: System, connections: Connections, node: Node) -> HookError | None:
     """Call `after_start` in a thread, and return None if it succeeds. Must run in `Connections.call_adapter`."""
     import asyncio  # simulated runs need it only in the adapter's process

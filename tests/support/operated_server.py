@@ -69,6 +69,8 @@ def serve(method, key=None, value=None):
     is_loading = is_restart and time.monotonic() - began_s < LOADING_S
     if method == "inspect" and (BUG == "starting" if is_loading else meets_bug()):
         os.abort()
+    if method == "inspect" and is_loading and BUG == "forgets":
+        values.clear()
     if is_loading:
         return "loading"
     if method == "inspect" and is_restart and BUG == "stuck":

@@ -74,7 +74,17 @@ class Broken(Fault):
 class Operated(System):
     workloads = ("register",)
     settings: ClassVar = {
-        "bug": ("none", "repeated", "starting", "slow", "clock-back", "clock-forward", "no-failover", "stuck")
+        "bug": (
+            "none",
+            "repeated",
+            "starting",
+            "slow",
+            "clock-back",
+            "clock-forward",
+            "no-failover",
+            "stuck",
+            "forgets",
+        )
     }
     faults = (Inspect, Seal, Bounce, OnlyLast, Broken)
     exclude_faults = ("seal", "bounce", "only-last", "broken", "shutdown")

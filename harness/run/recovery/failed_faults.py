@@ -79,7 +79,7 @@ def _list_successes(fault: RecordedFault, has_leader: bool) -> list[tuple[Node, 
         return []
     nodes = list_successful_nodes(begun.evidence)
     ended = fault.ended and fault.ended.outcome
-    if isinstance(ended, Ended):  # repeated calls go on until the end, and the leader may have changed meanwhile
+    if isinstance(ended, Ended):  # repeated calls continue until the end, and the leader may have changed meanwhile
         has_same_leader = bool(begun.term) and (ended.leaders, ended.term) == (begun.leaders, begun.term)
         nodes += list_successful_nodes(ended.evidence) if has_same_leader or not has_leader else []
     return [(node, node in begun.leaders) for node in nodes]

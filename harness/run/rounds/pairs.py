@@ -62,7 +62,7 @@ class PairRounds:
         self._uncalled = {action: list_roles(situation, self._random) for action in actions}
         self._pairs = [Pair(action, each) for action in actions for each in list_for_action(action, situation)]
         self._random.shuffle(self._pairs)
-        if self._memory.is_kept:  # otherwise each run begins anew, and all would try the same pairs
+        if self._memory.is_kept:  # otherwise each run knows no tries, and all would try the same pairs
             self._pairs.sort(key=rank_pair)
 
     def has_duties(self, possible: Collection[str]) -> bool:

@@ -189,6 +189,8 @@ class ScriptedRounds(RoundSource):
         self._has_failed = not final_phase.has_recovered or await self._has_failed_check()
         self._scripts.note_outcome(self._played, self._has_failed)
         session = self._session
+        if self._has_failed:
+            session.observations.failed_round = session.observations.rounds[-1]
         has_time_left = measure_rounds(session.observations.rounds) < session.test.time_limit_s
         if self._has_failed and has_time_left and session.workload.is_repeatable:
             final_phase.note_untried("the failure ended the rounds before the time limit")

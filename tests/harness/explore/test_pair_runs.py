@@ -6,6 +6,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.report.evidence import describe_evidence
 from support import SUPPORT
 from support.layers import require_layers
@@ -107,6 +108,20 @@ def test_the_sweep_finds_a_bug_that_needs_its_condition(bug, condition):
     assert condition in results.rounds[-1].condition
     assert results.rounds[-1].condition in results.reason
     assert condition not in str(results.checks["exits"].violation)
+
+
+@pytest.mark.slow
+@pytest.mark.rotated
+def test_a_lost_write_names_its_condition_although_later_reads_show_it_too():
+    results = sweep("forgets", nodes=1, preload=60)
+    assert results.deciding_check == "linearizable"
+    assert results.rounds[-1].condition in results.reason
+
+
+@pytest.mark.parametrize("step", ["start inspect:repeat=3", "start kill:repeat", "stop inspect:repeat"])
+def test_a_misplaced_option_is_refused(step):
+    with pytest.raises(UsageError):
+        run(scenario=["start seal on n1", step])
 
 
 @pytest.mark.slow
