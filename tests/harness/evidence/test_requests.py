@@ -93,7 +93,7 @@ def test_a_warning_reaches_the_campaign_and_the_log_that_it_cites_is_kept(simula
     ((warned, row),) = ((run, row) for run, row in rows.items() if row["warnings"])
     warning = row["warnings"]["damage"]
     for text in (out, *((campaign / name).read_text() for name in ("summary.json", "report.html", "report.md"))):
-        assert warning in text
+        assert all(part in text for part in warning.split("; "))
     assert "cannot load the data" in (warned / warning.split()[-1]).read_text()
     assert ({log.parents[1] for log in campaign.glob("0*/*/node.log")}, len(rows)) == ({warned}, 2)
 

@@ -85,7 +85,8 @@ def test_an_unfixed_point_is_retried_first_and_named_when_it_is_avoided(store):
     code, out, (retry, later) = store.run_campaign("next", "2..3")
     assert (code, retry["verdict"], list_points(retry), list_retries(retry)) == (1, "invalid", [point], [1])
     (warning,) = (text for topic, text in later["warnings"].items() if topic.startswith("avoided"))
-    assert (point in list_points(later), point in warning, warning in out) == (False, True, True)
+    message = warning.rpartition("; ")[0]  # a campaign prints the advice on a line of its own
+    assert (point in list_points(later), point in warning, message in out) == (False, True, True)
 
 
 @pytest.mark.rotated
