@@ -54,6 +54,9 @@ _TIMEOUT_SHARE_PER_NODE: Final = 0.25
 
 _SESSION_EXPIRED: Final = "session_expired"
 
+_EXPIRED_RETRY_NS: Final = 1_000_000_000
+"""How long real nodes are asked again for a session that has expired. It stays expired however long the timeout is."""
+
 _RETRY_DELAY_S: Final = 0.1
 """The pause before asking again while there is no leader."""
 
@@ -410,6 +413,8 @@ class RaftClient(Client):
                 return reply
             problem = reply.error or "error"
             has_expired = has_expired or problem == _SESSION_EXPIRED
+            if has_expired and environment.policy.depends_on_load:
+                deadline_ns = min(deadline_ns, environment.now_ns() + _EXPIRED_RETRY_NS)
             uncertain = uncertain or not reply.definite
             leader = None if reply.leader is None else member_node(reply.leader)
             if leader in environment.nodes and leader != target:
