@@ -133,10 +133,10 @@ class PairRounds:
         return failure.seed == self._test.seed if self._campaign is None else failure.campaign != self._campaign
 
     def _avoids(self, known: Pairs, pair: Pair) -> bool:
-        """Return whether the pair has failed in another run, and would only hide other bugs. If so, warn of that."""
+        """Return whether the pair has failed in this campaign, and would only hide other bugs. If so, warn of that."""
         name = str(pair)
-        failure = next((failure for failure in known.failures if failure.name == name), None)
-        if failure is None or self._is_due(failure) or self._campaign not in (None, failure.campaign):
+        campaigns = [failure.campaign for failure in known.failures if failure.name == name]
+        if self._campaign is None or self._campaign not in campaigns:
             return False
         message = f"an action that has failed before was avoided: {name}"
         advice = "fix that failure, or nothing that follows it is tested"
@@ -155,7 +155,7 @@ class PairRounds:
         self._played[str(pair)] += 1
         with self._memory.open() as sweep:
             if any(failure.name == str(pair) and self._is_due(failure) for failure in sweep.pairs.failures):
-                self._retried[str(pair)] += 1
+                self._note_retry(pair, None if is_done or has_failed else played)
             if is_done or has_failed:
                 sweep.pairs.note_done(pair)
             if has_failed:
@@ -163,6 +163,15 @@ class PairRounds:
                 sweep.pairs.note_failure(failure)
             else:
                 sweep.pairs.note_pass(pair)
+
+    def _note_retry(self, pair: Pair, missed: Played | None) -> None:
+        """Count a retry. An episode that has `missed` its pair counts too, since a fix may have made it impossible."""
+        self._retried[str(pair)] += 1
+        if missed is not None:
+            message = f"an action that has failed before could not be repeated: {pair}"
+            reason = missed.problem or "there was no evidence of its condition"
+            gap = Gap(Effect.WARN, f"missed {pair}", f"{message}: {reason}", "replay the failure", name="missed action")
+            self._gaps[str(pair)] = gap
 
     def _note_call(self, action: str, role: str, played: Played) -> None:
         """Note an undisturbed call. If the node has skipped it, a later episode tries the next role."""
@@ -210,6 +219,8 @@ class PairRounds:
 
 def _is_done(pair: Pair, played: Played) -> bool:
     """Return whether the episode has come to its action, with evidence of its condition. The action may refuse."""
+    if pair.condition is None:  # but not if nothing disturbs it
+        return played.problem is None
     fault = name_fault(pair.action)
     starts = [index for index, step in enumerate(played.steps) if isinstance(step, Start) and step.spec.name == fault]
     return any(index <= played.completed for index in starts) and not played.without_evidence

@@ -10,16 +10,23 @@ from hypothesis import strategies as st
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.builder import define, node_names
 from splitbrain.harness.definition.options import Options
+from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.explore import conditions, pairs
 from splitbrain.harness.explore.actions import is_stop, list_items
 from splitbrain.harness.explore.episodes import Episodes
+from splitbrain.harness.explore.memory import Memory
 from splitbrain.harness.explore.pairs import FailedPair, Pair, Pairs
 from splitbrain.harness.explore.sweep import Aim, FailedPoint, Sweep
+from splitbrain.harness.gaps import Effect
 from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.player import Played
 from splitbrain.harness.nemesis.scenario import Start, find_role_problems, list_specs, parse_scenario
+from splitbrain.harness.run.rounds.pairs import PairRounds
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, Episode
 from support import SUPPORT
 
+UNDISTURBED = "inspect, undisturbed"
+REPEATED = "inspect, repeated without a pause"
 CUSTOM = ("compact", "freeze")
 BUILT_IN = ("partition", "pause", "kill", "restart", "disk", "packets", "clock", *profiles.ACTION_FAULTS)
 WITH_EPISODES = sorted(profiles.PROFILES.keys() - {"load", "mix", profiles.FIRST_START})
@@ -216,3 +223,43 @@ def test_shrink_tries_to_drop_each_condition(steps, expected):
     starts = [[step for step in parse_scenario(each.steps) if isinstance(step, Start)] for each in simpler]
     assert [[str(step).removeprefix("start ") for step in own] for own in starts] == expected
     assert len({each.faults for each in (episode, *simpler)}) == len(simpler) + 1
+
+
+def open_rounds(store, campaign, seed=1):
+    nemesis = "explore:points-actions,-kill,-clock"
+    options = Options(env="local", nodes=1, system=f"{SUPPORT}/operated_store.py:Operated", nemesis=nemesis, preload=0)
+    test = define(options, seed, given=["nodes"])
+    rounds = PairRounds(test, Memory(store, "0" * 16, pytest.fail), campaign)
+    rounds.plan(find_situation(test), left_out=())
+    return rounds, find_situation(test)
+
+
+def play(rounds, situation, has_failed=False, problem=None):
+    pair = rounds.choose(["inspect"], elapsed_s=0, has_points=False)
+    if pair is not None:
+        steps = parse_scenario(rounds.list_steps(situation, 10))
+        rounds.note_outcome(Played(steps, problem, completed=0 if problem else len(steps)), has_failed)
+    return pair and str(pair)
+
+
+@pytest.fixture
+def failed_store(tmp_path):
+    rounds, situation = open_rounds(tmp_path, "first")
+    assert [play(rounds, situation), play(rounds, situation, has_failed=True)] == [UNDISTURBED, REPEATED]
+    return tmp_path
+
+
+@pytest.mark.parametrize(("campaign", "expected"), [("first", None), ("second", REPEATED), (None, REPEATED)])
+def test_only_its_own_campaign_avoids_a_failed_pair(failed_store, campaign, expected):
+    rounds, situation = open_rounds(failed_store, campaign, seed=2)
+    assert [play(rounds, situation), play(rounds, situation)] == [UNDISTURBED, expected]
+    assert [gap.name for gap in rounds.list_gaps()] == ([] if expected else ["avoided action"])
+
+
+def test_the_gate_waits_for_the_retry_of_a_failed_pair_and_learns_if_that_has_missed(failed_store):
+    rounds, situation = open_rounds(failed_store, "second")
+    play(rounds, situation)
+    assert [gap.effect for gap in rounds.list_requests()] == [Effect.GATE_UNKNOWN]
+    play(rounds, situation, problem="no update succeeded")
+    assert [request.count for request in rounds.list_requests()] == [1]
+    assert [gap.name for gap in rounds.list_gaps()] == ["missed action"]
