@@ -163,13 +163,15 @@ def find_crash_obstacle(profile: str, situation: Situation) -> str | None:
 def describe_impossible(names: Sequence[str], situation: Situation) -> dict[str, str]:
     """Return the reasons why some of the profiles are not possible, each under the names of those that it rules out."""
     groups: dict[str, list[str]] = {}
+    in_part = {}
     for name in names:
         if obstacle := find_obstacle(name, situation):
             groups.setdefault(obstacle, []).append(name)
         elif obstacle := find_crash_obstacle(name, situation):
-            groups.setdefault(obstacle, []).append(f"{name} (only its crashes)")
+            in_part[f"profile {name} (only its crashes)"] = obstacle
     every = ", ".join(POINT_PROFILES)
-    return {f"profile {', '.join(group).replace(every, POINTS)}": obstacle for obstacle, group in groups.items()}
+    whole = {f"profile {', '.join(group).replace(every, POINTS)}": obstacle for obstacle, group in groups.items()}
+    return whole | in_part
 
 
 def list_needs(profile: str) -> Iterator[Sequence[str]]:
