@@ -9,7 +9,11 @@ The last two take their scripts from a `ScriptSource`, which serves all clusters
 
     scripts      that interface
     scenario     the user's steps
-    exploration  the episodes of `--nemesis explore`; `retries` has the crash points that have failed before
+    exploration  the episodes of `--nemesis explore`, with these parts:
+      points       the crash point at which an episode aims; `retries` has the points that have failed before
+      pairs        the episodes that call an operator's action under a condition
+      conditions   the conditions of all other episodes
+      failover     whether an episode waits for a failover
     substitutes  extra scripts, after a round has missed the recorded context of a crash point
     player       plays one script while the clients work
 """
