@@ -23,6 +23,7 @@ from splitbrain.harness.nemesis.fault import (
     find_trigger_problem,
     has_trigger,
 )
+from splitbrain.harness.nemesis.faults.custom import NO_WAIT, REPEAT
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.nemesis.units import format_number
 from splitbrain.harness.safety.untrusted import WORD, Word
@@ -234,6 +235,9 @@ def _parse_item(item: str, interval_s: float, custom: Collection[str] | None) ->
         options = _parse_options(fault_type(name, custom), [word for word in words if word != _LASTING])
     except ValueError as error:
         raise UsageError(f"--nemesis {item}: {error}") from error
+    if name in UNRESERVED_FAULTS and (flag := next((word for word in words if word in (REPEAT, NO_WAIT)), None)):
+        # Without its adapter, a stored run would be read as having the built-in fault, which lacks this option.
+        raise UsageError(f"--nemesis {item}: a built-in fault has the same name; rename the adapter's to use {flag}")
     interval = options.pop(_INTERVAL, interval_s)
     assert isinstance(interval, float | int)
     if lasting and (key := next((key for key in TRIGGERS if key in options), None)):
