@@ -27,6 +27,9 @@ PairName = PointName
 _PASSES_TO_FORGET = 6
 """How many retries must pass before a failure counts as fixed. A race does not show every time."""
 
+_MAX_SUSPECTS = 1000
+"""The oldest suspects are dropped, since their seeds may never run again."""
+
 _NEXT_CALL_S = 3.0
 """How long an episode waits for a node that an action may have restarted, before it calls the action elsewhere."""
 
@@ -57,12 +60,14 @@ class Pairs(Struct):
     """What is known about the pairs of one system.
 
     `tries` counts the episodes that were begun, so that parallel runs choose different pairs. A pair is `done` once
-    its action was called, and there was evidence of its condition.
+    its action was called, and there was evidence of its condition. `suspects` are all pairs of the seeds that have
+    failed, since damage may show only in a later episode, or after the last.
     """
 
     tries: dict[PairName, Count] = {}
     done: list[PairName] = []
     failures: list[FailedPair] = []
+    suspects: list[FailedPair] = []
 
     def choose(self, pairs: Sequence[Pair]) -> Pair:
         """Return the first of the pairs that have had the fewest tries, and count one more."""
@@ -84,12 +89,19 @@ class Pairs(Struct):
         counted = (replace(each, passes=each.passes + (each.name == str(pair))) for each in self.failures)
         self.failures = [each for each in counted if each.passes < _PASSES_TO_FORGET]
 
+    def add_suspects(self, suspects: Sequence[FailedPair]) -> None:
+        self.suspects = list(dict.fromkeys([*self.suspects, *suspects]))[-_MAX_SUSPECTS:]
+
+    def drop_suspects(self, seed: int) -> None:
+        self.suspects = [suspect for suspect in self.suspects if suspect.seed != seed]
+
     def merge(self, other: Pairs) -> None:
         """Add what a copy has learned elsewhere. Both have the tries from before the copy."""
         self.tries |= {name: max(count, self.tries.get(name, 0)) for name, count in other.tries.items()}
         self.done = sorted({*self.done, *other.done})
         for failure in other.failures:
             self.note_failure(failure)
+        self.add_suspects(other.suspects)
 
 
 def rank_pair(pair: Pair) -> tuple[bool, int]:

@@ -71,6 +71,8 @@ def serve(method, key=None, value=None):
         os.abort()
     if method == "inspect" and is_loading and BUG == "forgets":
         values.clear()
+    if method == "inspect" and is_loading and BUG == "truncates":  # only the next restart shows it
+        os.ftruncate(log, 0)
     if is_loading:
         return "loading"
     if method == "inspect" and is_restart and BUG == "stuck":

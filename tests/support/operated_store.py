@@ -84,6 +84,7 @@ class Operated(System):
             "no-failover",
             "stuck",
             "forgets",
+            "truncates",
         )
     }
     faults = (Inspect, Seal, Bounce, OnlyLast, Broken)

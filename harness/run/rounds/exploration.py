@@ -79,6 +79,7 @@ class ExploredScripts:
         self._conditions = EpisodeConditions(test, memory)
         self._gaps: list[Gap] = []
         self._has_begun = False
+        self._has_failed_round = False
         self._elapsed_s = 0.0
         self._restart_s: float | None = None
 
@@ -216,6 +217,7 @@ class ExploredScripts:
         return replace(selected, given=spec.given)
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
+        self._has_failed_round = has_failed
         if not has_failed:
             self._failover.note_round(played)
         self._pairs.note_outcome(played, has_failed)
@@ -241,7 +243,8 @@ class ExploredScripts:
         return False
 
     def note_cluster(self, cluster: Judgement) -> None:
-        self._points.note_cluster(cluster)
+        self._points.note_cluster(cluster, self._has_failed_round)
+        self._pairs.note_end(has_failed=self._has_failed_round or bool(cluster.failed_checks))
 
     def list_retries(self) -> Sequence[Request | Gap]:
         return [*self._points.list_requests(), *self._pairs.list_requests()]

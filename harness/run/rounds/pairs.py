@@ -1,7 +1,7 @@
 """One run's part in the sweep of actions under conditions; see `explore.pairs`.
 
 The run first calls each action undisturbed, so that an action which never works cannot pass for one that a condition
-has kept from working. It then retries the pairs that have failed before, and continues with those that are left.
+has kept from working. It then retries the pairs that have failed before, and continues with the pairs that are left.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from splitbrain.harness.explore.pairs import FailedPair, Pair, Pairs, list_roles
 from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.player import Played
 from splitbrain.harness.nemesis.scenario import Scenario, Start
+from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS
 
 _FIRST_PASS_SHARE = 2 / 3
 """The share of the time limit for which pairs that were never tried come first. The rest is for crash points."""
@@ -50,6 +51,10 @@ class PairRounds:
         """When the undisturbed calls and the retries were over."""
         self._played = Counter[str]()
         self._retried = Counter[str]()
+        self._missed = Counter[str]()
+        """The episodes that have not come to their action, or have had no evidence of their condition."""
+        self._roles: dict[str, str] = {}
+        """The role at which each pair was last played."""
         self._gaps: dict[str, Gap] = {}
 
     def plan(self, situation: Situation, left_out: Collection[str]) -> None:
@@ -105,10 +110,20 @@ class PairRounds:
         for action, roles in self._uncalled.items():
             if action in possible and not self._avoids(known, Pair(action)):
                 return Pair(action), self._prefer_failed_role(known, Pair(action), roles)
-        for pair, failure in self._list_due(known):
-            if self._can_play(pair, possible) and (has_time or not self._played[str(pair)]):
+        for pair, failure in self._look_up([each for each in known.failures if self._is_due(each)]):
+            if self._can_play(pair, possible) and self._needs_try(pair, may_repeat=has_time):
                 return pair, failure.role
+        for pair, suspect in self._look_up([each for each in known.suspects if each.seed == self._test.seed]):
+            is_possible = self._can_play(pair, possible) and not self._avoids(known, pair)
+            if is_possible and self._needs_try(pair, may_repeat=False):
+                return pair, suspect.role
         return None
+
+    def _needs_try(self, pair: Pair, may_repeat: bool) -> bool:
+        """Return whether to retry a pair. Only a few episodes may miss it, since a fix may have made it impossible."""
+        misses = self._missed[str(pair)]
+        has_been_done = self._played[str(pair)] > misses
+        return misses < MAX_INCOMPLETE_ROUNDS and (may_repeat or not has_been_done)
 
     def _can_play(self, pair: Pair, possible: Collection[str]) -> bool:
         if pair.condition == REPEATED and self._lacks_keys:
@@ -119,17 +134,14 @@ class PairRounds:
         failed = (failure.role for failure in known.failures if failure.name == str(pair) and failure.role in roles)
         return next(failed, roles[0])
 
-    def _list_due(self, known: Pairs) -> list[tuple[Pair, FailedPair]]:
-        """Return the failures to retry: in a campaign all that it has not seen fail, and otherwise this seed's."""
+    def _look_up(self, failures: Sequence[FailedPair]) -> list[tuple[Pair, FailedPair]]:
+        """Return each stored failure with its pair, if this run has that pair."""
         pairs = {str(pair): pair for pair in (*self._pairs, *map(Pair, (*self._working_roles, *self._uncalled)))}
         roles = ("leader", "follower1", *self._test.nodes)  # a stored role becomes part of a step
-        return [
-            (pairs[failure.name], failure)
-            for failure in known.failures
-            if failure.name in pairs and failure.role in roles and self._is_due(failure)
-        ]
+        return [(pairs[each.name], each) for each in failures if each.name in pairs and each.role in roles]
 
     def _is_due(self, failure: FailedPair) -> bool:
+        """A campaign retries all failures that it has not seen itself, and a single run those of its seed."""
         return failure.seed == self._test.seed if self._campaign is None else failure.campaign != self._campaign
 
     def _avoids(self, known: Pairs, pair: Pair) -> bool:
@@ -151,27 +163,43 @@ class PairRounds:
         self._current = None
         if pair.condition is None:
             self._note_call(pair.action, role, played)
-        is_done = _is_done(pair, played)
-        self._played[str(pair)] += 1
+        name = str(pair)
+        is_missed = not has_failed and not _is_done(pair, played)
+        self._played[name] += 1
+        self._missed[name] += is_missed
+        self._roles[name] = role
         with self._memory.open() as sweep:
-            if any(failure.name == str(pair) and self._is_due(failure) for failure in sweep.pairs.failures):
-                self._note_retry(pair, None if is_done or has_failed else played)
-            if is_done or has_failed:
-                sweep.pairs.note_done(pair)
+            is_retry = any(failure.name == name and self._is_due(failure) for failure in sweep.pairs.failures)
+            if is_missed:
+                if is_retry and self._missed[name] == self._played[name] == MAX_INCOMPLETE_ROUNDS:
+                    self._give_up_retry(sweep.pairs, pair, played)
+                return
+            if is_retry:
+                self._retried[name] += 1
+            sweep.pairs.note_done(pair)
             if has_failed:
-                failure = FailedPair(str(pair), role, self._test.seed, self._campaign)
-                sweep.pairs.note_failure(failure)
+                sweep.pairs.note_failure(FailedPair(name, role, self._test.seed, self._campaign))
             else:
                 sweep.pairs.note_pass(pair)
 
-    def _note_retry(self, pair: Pair, missed: Played | None) -> None:
-        """Count a retry. An episode that has `missed` its pair counts too, since a fix may have made it impossible."""
-        self._retried[str(pair)] += 1
-        if missed is not None:
-            message = f"an action that has failed before could not be repeated: {pair}"
-            reason = missed.problem or "there was no evidence of its condition"
-            gap = Gap(Effect.WARN, f"missed {pair}", f"{message}: {reason}", "replay the failure", name="missed action")
-            self._gaps[str(pair)] = gap
+    def _give_up_retry(self, known: Pairs, pair: Pair, last: Played) -> None:
+        """Warn that every retry has missed its pair. Count one pass, or a pair that a fix has removed stays forever."""
+        known.note_pass(pair)
+        self._retried[str(pair)] = self._played[str(pair)]
+        reason = last.problem or "there was no evidence of its condition"
+        message = f"an action that has failed before could not be repeated: {pair}: {reason}"
+        self._gaps[str(pair)] = Gap(Effect.WARN, f"missed {pair}", message, "replay the failure", name="missed action")
+
+    def note_end(self, has_failed: bool) -> None:
+        """Learn from the whole run. If it `has_failed`, the next run of its seed must repeat its pairs."""
+        if not self._roles:
+            return
+        seed = self._test.seed
+        with self._memory.open() as sweep:
+            if has_failed:
+                sweep.pairs.add_suspects([FailedPair(name, role, seed) for name, role in self._roles.items()])
+            else:
+                sweep.pairs.drop_suspects(seed)
 
     def _note_call(self, action: str, role: str, played: Played) -> None:
         """Note an undisturbed call. If the node has skipped it, a later episode tries the next role."""
@@ -208,7 +236,7 @@ class PairRounds:
         conditions = {action: [None, *list_for_action(action, situation)] for action in actions}
         possible = {str(Pair(action, each)) for action in actions for each in conditions[action]}
         due = [failure.name for failure in self._memory.read().pairs.failures if self._is_due(failure)]
-        pending = [name for name in due if name in possible and not self._played[name]]
+        pending = [name for name in due if name in possible and not self._retried[name]]
         retried = [Request(PAIR, name, True, count, f"{count} episodes") for name, count in self._retried.items()]
         reason = "it has failed before; run more seeds"
         return [*retried, *(report_unmet(PAIR, name, reason, is_required=True) for name in pending)]

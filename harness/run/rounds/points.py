@@ -79,7 +79,6 @@ class PointRounds:
         self._failed = FailedPoints(test, directory, memory, self._has_many_keys)
         self._situation = find_situation(test)
         self._aim: Aim | None = None
-        self._has_failed_round = False
         self._hits_before_retry = 0
         self._misses: list[str | None] = []
         """The problem of each episode since the last that reached a point."""
@@ -160,7 +159,6 @@ class PointRounds:
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
         """Learn from an episode, if it had an aim."""
-        self._has_failed_round = has_failed
         aim = self._aim
         if aim is None:
             return
@@ -246,14 +244,14 @@ class PointRounds:
 
     # -- after a cluster
 
-    def note_cluster(self, cluster: Judgement) -> None:
+    def note_cluster(self, cluster: Judgement, has_failed_round: bool) -> None:
         """Remember the cluster's points and failures for later runs."""
         can_have_points = not find_situation(self._test).no_points
-        has_failed = bool(cluster.failed_checks) or self._has_failed_round
+        has_failed = bool(cluster.failed_checks) or has_failed_round
         if cluster.points or (has_failed and can_have_points):
             with self._memory.open() as sweep:
                 sweep.note_seen(row.point for row in cluster.points or ())
-                self._failed.note_rules(sweep, cluster, self._has_failed_round)
+                self._failed.note_rules(sweep, cluster, has_failed_round)
 
     def list_requests(self) -> list[Request | Gap]:
         return self._failed.list_requests(self._crashes_of_any_profile)

@@ -7,6 +7,7 @@ import pytest
 from splitbrain import simulate
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.report.evidence import describe_evidence
 from support import SUPPORT
 from support.layers import require_layers
@@ -146,6 +147,12 @@ def test_an_action_that_never_works_is_noticed():
     assert sweep(more=",broken", time_limit=0.1).verdict == "unknown"
 
 
+@pytest.mark.parametrize("item", ["shutdown:repeat", "wipe:no-wait"])
+def test_a_custom_fault_with_a_built_in_name_refuses_options_that_its_stored_run_could_not_have(item):
+    with pytest.raises(UsageError):
+        parse_nemesis(item, 1, custom=["shutdown", "wipe"])
+
+
 # -- what the store remembers
 
 
@@ -171,6 +178,14 @@ def test_a_failed_pair_is_avoided_by_its_campaign_and_retried_by_the_next(comman
 
     (retry,) = command("campaign", f"{options} --time-limit 0.1 --seeds 3..3")["runs"]
     assert retry["verdict"] == "invalid"
+
+
+@pytest.mark.slow
+@pytest.mark.rotated
+def test_damage_that_only_a_later_restart_shows_is_found_again_by_the_next_campaign(command):
+    options = "--nodes 1 --nemesis explore:points-actions,-disk --tuning bug=truncates --preload 0 --rate 20 --seeds 1"
+    runs = [command("campaign", f"{options} --time-limit {limit_s}")["runs"][0] for limit_s in (20, 0.1)]
+    assert [run["verdict"] for run in runs] == ["invalid", "invalid"]
 
 
 @pytest.mark.slow

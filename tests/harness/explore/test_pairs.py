@@ -182,7 +182,10 @@ def test_sweeps_of_shards_add_up():
     own.pairs.note_done(own.pairs.choose([first]))
     other.pairs.note_done(other.pairs.choose([second]))
     other.pairs.note_failure(FailedPair(str(second), "leader", 1))
+    other.pairs.add_suspects([FailedPair(str(first), "leader", 2)])
     own.merge(other)
+    own.merge(other)
+    assert own.pairs.suspects == other.pairs.suspects
     assert own.pairs.tries == dict.fromkeys(own.pairs.done, 1) == {str(first): 1, str(second): 1}
     assert own.pairs.failures == other.pairs.failures
 
@@ -256,10 +259,47 @@ def test_only_its_own_campaign_avoids_a_failed_pair(failed_store, campaign, expe
     assert [gap.name for gap in rounds.list_gaps()] == ([] if expected else ["avoided action"])
 
 
-def test_the_gate_waits_for_the_retry_of_a_failed_pair_and_learns_if_that_has_missed(failed_store):
+def test_the_gate_waits_until_a_retry_has_come_to_the_failed_pair(failed_store):
     rounds, situation = open_rounds(failed_store, "second")
     play(rounds, situation)
     assert [gap.effect for gap in rounds.list_requests()] == [Effect.GATE_UNKNOWN]
     play(rounds, situation, problem="no update succeeded")
-    assert [request.count for request in rounds.list_requests()] == [1]
+    assert [gap.effect for gap in rounds.list_requests()] == [Effect.GATE_UNKNOWN]
+    play(rounds, situation)
+    assert ([request.count for request in rounds.list_requests()], rounds.list_gaps()) == ([1], [])
+    assert count_passes(failed_store) == [1]
+
+
+def count_passes(store):
+    return [failure.passes for failure in Memory(store, "0" * 16, pytest.fail).read().pairs.failures]
+
+
+def test_retries_that_all_miss_warn_and_do_not_make_the_store_forget_the_failure(failed_store):
+    rounds, situation = open_rounds(failed_store, "second")
+    play(rounds, situation)
+    duties = []
+    for _ in range(10):
+        duties.append(rounds.has_duties(["inspect"]))
+        play(rounds, situation, problem="no update succeeded")
+    assert duties == [True] * 3 + [False] * 7
     assert [gap.name for gap in rounds.list_gaps()] == ["missed action"]
+    assert count_passes(failed_store) == [1]
+
+
+def test_a_seed_that_has_failed_repeats_its_pairs_until_it_passes(tmp_path):
+    def play_duties(campaign, seed, has_failed):
+        rounds, situation = open_rounds(tmp_path, campaign, seed)
+        played = []
+        while rounds.has_duties(["inspect"]):
+            played.append(play(rounds, situation))
+        rounds.note_end(has_failed)
+        return played
+
+    rounds, situation = open_rounds(tmp_path, "first")
+    played = [play(rounds, situation), play(rounds, situation)]
+    rounds.note_end(has_failed=True)
+
+    assert play_duties("second", seed=2, has_failed=False) == [UNDISTURBED]
+    assert play_duties("second", seed=1, has_failed=True) == played == [UNDISTURBED, REPEATED]
+    assert play_duties("third", seed=1, has_failed=False) == played
+    assert play_duties("fourth", seed=1, has_failed=False) == [UNDISTURBED]
