@@ -35,9 +35,9 @@ from splitbrain.harness.workloads.pace import find_first_value
 
 _DRAWN_S = 3.0
 """How long a profile of `explore` preloads, from the first success on."""
-_ACTION_KEYS = 1000
+_ACTION_KEYS = 4000
 _ACTION_S = 15.0
-"""The same for a run that repeats actions. Even a slow system gets enough keys for calls to overlap with updates."""
+"""The same for a run that repeats actions. A race needs a call that is long enough to overlap with several updates."""
 _MAX_DRAWN_STREAMS = 100
 """The limit of such a preload if only a stream can show a key. That takes far longer than to write it."""
 
