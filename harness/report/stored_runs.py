@@ -42,7 +42,7 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
     """
     lines = [
         *_render_identity(store, row, results),
-        f"verdict        {row.verdict}: {row.reason}",
+        f"verdict        {row.verdict}: {row.bare_reason}",
         *(f"signature      {signature}" for signature in row.failures if signature),
         *_render_checks(store / row.run, row, results),
         *_render_faults(row, results),

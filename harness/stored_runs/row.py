@@ -145,6 +145,11 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         return any(warning.may_be_damage for warning in self.list_warnings())
 
     @property
+    def bare_reason(self) -> str:
+        """The reason, for a line that already names the verdict. An inconclusive run's reason begins with it."""
+        return self.reason.removeprefix(f"{self.verdict}: ")
+
+    @property
     def failures(self) -> Sequence[Signature | None]:
         """The signatures of all violations in order, with None for a violation that has no signature."""
         if self.verdict is not Outcome.INVALID:

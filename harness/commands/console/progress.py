@@ -73,7 +73,7 @@ class CampaignProgress:
             self._counts[row.verdict] += 1
         if row.verdict not in (Outcome.VALID, Outcome.INTERRUPTED):
             outcome = row.ended if row.verdict is Outcome.CRASH else row.verdict.value
-            self._print(f"{outcome}: {row.run}: {row.reason}", _COLOURS.get(row.verdict, "yellow"))
+            self._print(f"{outcome}: {row.run}: {row.bare_reason}", _COLOURS.get(row.verdict, "yellow"))
             if self._task is not None and row.verdict in _COLOURS:
                 self._bar.update(self._task, failed=_format_last_failure(row, outcome))
         if self._task is not None:

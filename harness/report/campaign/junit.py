@@ -71,7 +71,7 @@ def _add_run(suite: ElementTree.Element, row: Row, new: Sequence[Signature | Non
     elif row.verdict is Outcome.CRASH:
         _add_outcome(case, "error", row.ended, "crash").text = _text(f"{row.reason}\n{row.run}")
     elif row.verdict is not Outcome.VALID:
-        _add_outcome(case, "skipped", f"{row.verdict}: {row.reason}", "")
+        _add_outcome(case, "skipped", f"{row.verdict}: {row.bare_reason}", "")
 
 
 def _add_finding(suite: ElementTree.Element, finding: Finding) -> None:

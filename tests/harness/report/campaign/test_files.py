@@ -90,6 +90,13 @@ def test_junit_is_read_by_a_public_reader_and_says_the_same(rows, tmp_path):
     )
 
 
+def test_junit_names_the_verdict_once_although_the_reason_begins_with_it(rows):
+    night = [rows("inconclusive", reason="inconclusive: no kill took place")]
+    xml = junit.render_junit("night", night, evaluate_gate(night, Gate(), accepting()), {}, accepting())
+    runs, _ = junitparser.JUnitXml.fromstring(xml.encode())
+    assert [case.result[0].message for case in runs] == [night[0].reason]
+
+
 @pytest.mark.slow
 @given(st.text())
 def test_junit_is_well_formed_whatever_a_run_says(text):
