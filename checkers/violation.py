@@ -43,6 +43,7 @@ class Violation:
     - `label` is the kind of violation named at the end of `sentence`, if any, as in "...: a stale read". It is only a
       first guess, so use `anomaly` to classify a violation. The checker determines `anomaly` in a later step, and does
       not always update `label` to match.
+    - `failed_write` is an operation outside of `window` that was reported as failed, but whose value `blocked` saw.
     - `source` holds the history and the model that were checked, so that a caller can search for further violations.
     - `others` has one violation of each further kind in the history, or is None if the check did not look for them.
     """
@@ -58,6 +59,7 @@ class Violation:
     span: TimeSpan = UNKNOWN_SPAN
     anomaly: AnomalyName | None = None
     label: AnomalyName | None = field(default=None, repr=False, compare=False)
+    failed_write: Operation | None = field(default=None, repr=False, compare=False)
     source: ViolationSource | None = field(default=None, repr=False, compare=False)
     others: tuple["Violation", ...] | None = field(default=None, repr=False, compare=False)
 
@@ -97,7 +99,7 @@ class Violation:
         """Format the counterexample in call order, with `blocked` marked, followed by the possible states."""
         where = "" if self.key is None else one_line(f" of key {format_key(self.key)}")
         heading = "shortest failing window" if self.shortest else "a failing window"
-        times = TimeFormatter(self.window, self.span)
+        times = TimeFormatter([*self.window, *filter(None, [self.failed_write])], self.span)
         title = f"{heading}{where}: {len(self.window)} of {len(self.prefix)} operations{times.unit}"
         noun = "states" if len(self.states) > 1 else "state"
         lines = [title, *_format_rows(self, times)]
@@ -209,6 +211,9 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexam
 def _format_rows(violation: Violation, times: TimeFormatter) -> list[str]:
     """Return a line for each operation: mark, call, return, and the operation itself."""
     rows = violation.rows
+    is_cut = len(rows) < len(violation.window)
+    if violation.failed_write is not None and violation.failed_write not in rows and not is_cut:
+        rows = sorted([*rows, violation.failed_write], key=lambda op: op.call_rank)
     pairs = [(times.format_call(row), times.format_return(row)) for row in rows]
     widths = [max(len(pair[side]) for pair in pairs) for side in (0, 1)]
     blocked = violation.blocked.call_rank
@@ -216,6 +221,6 @@ def _format_rows(violation: Violation, times: TimeFormatter) -> list[str]:
         f"  {'>' if row.call_rank == blocked else ' '} {call:>{widths[0]}} .. {end:>{widths[1]}}  {row}"
         for row, (call, end) in zip(rows, pairs, strict=True)
     ]
-    if len(rows) < len(violation.window):
+    if is_cut:
         lines.insert(MAX_ROWS // 2, f"    ... {len(violation.window) - len(rows)} more ...")
     return lines

@@ -8,7 +8,7 @@ weaker. A linearizable history would stay linearizable, so a violation in what i
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
 from itertools import accumulate
@@ -19,6 +19,7 @@ from typing import NamedTuple
 from msgspec import UNSET, structs
 
 from splitbrain.checkers import models
+from splitbrain.checkers.anomalies.failed_writes import show_failed_write
 from splitbrain.checkers.anomalies.missed_writes import (
     Miss,
     Staleness,
@@ -41,6 +42,7 @@ from splitbrain.checkers.models.bank import sum_balances
 from splitbrain.checkers.models.hints import INSERTIONS, as_elements, find_duplicate
 from splitbrain.checkers.models.queue import QUEUES, starts_empty
 from splitbrain.checkers.models.register import cas_argument, is_erase, is_update, value_after, values_by_version
+from splitbrain.checkers.models.replies.normalize import MISSING_STRING
 from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.violation import Violation, ViolationSource
 
@@ -98,6 +100,8 @@ class Diagnoser:
             return violation
         anomalies = self.keys[violation.key]
         name = anomalies.diagnose(violation)
+        if (shown := show_failed_write(violation)).failed_write is not None:
+            return replace(shown, anomaly=name)
         line = violation.blocked.line
         where = f" ({PurePath(self._history.source).name}:{line})" if line else ""
         if sentence := anomalies.explain(violation):
@@ -166,8 +170,33 @@ class _ValueAnomalies(KeyAnomalies):
         """The call ranks of the reads that show an acknowledged write to be lost, in any part of a map."""
         return {miss.read.call_rank for miss in self.misses if not miss.is_unacknowledged and self._is_lost(miss)}
 
+    @cached_property
+    def _missed_erases(self) -> list[MissedDelete]:
+        """The operations that found a deleted value. The base class finds none."""
+        return []
+
+    @cached_property
+    def _resurrections(self) -> dict[int, MissedDelete]:
+        """The erased values that came back, by the call rank of the operation that found them."""
+        return {miss.observer.call_rank: miss for miss in self._missed_erases if miss.is_resurrected}
+
+    def _excuse_lagging_reads(self, misses: Iterable[Miss]) -> list[Miss]:
+        """Return the misses. A read that has only missed a delete for a while shows no lost write."""
+        lagging = {miss.observer.call_rank for miss in self._missed_erases}
+        return [miss._replace(may_be_lost=False) if miss.read.call_rank in lagging else miss for miss in misses]
+
+    def explain(self, violation: Violation) -> str:
+        resurrection = self._resurrections.get(violation.blocked.call_rank)
+        if resurrection is None:
+            return ""
+        value, erase, observer, _ = resurrection
+        order = f"{describe_operation(observer)} after {describe_operation(erase)}"
+        return f"{order}, and nothing wrote {format_value(value)} in between: a resurrected value"
+
     def _classify(self, op: Operation) -> AnomalyName | None:
         """Return the anomaly that the operation shows by itself, such as a lost write or a stale read, or None."""
+        if op.call_rank in self._resurrections:
+            return AnomalyName.RESURRECTED_VALUE
         miss = self._miss_by_read.get(op.call_rank)
         if miss is None and self._is_unexpected(op):
             return AnomalyName.UNEXPECTED_VALUE
@@ -220,32 +249,16 @@ class _RegisterAnomalies(_ValueAnomalies):
         ops, model = self.original
         ops = [op for op in ops if is_update(op) or op.call_rank not in self._resurrections]
         misses = find_register_misses(ops, self._initial, self._fault_times, counts_versions=model.versioned)
-        lagging = {miss.observer.call_rank for miss in self._missed_erases}
-        return [miss._replace(may_be_lost=False) if miss.read.call_rank in lagging else miss for miss in misses]
+        return self._excuse_lagging_reads(misses)
 
     @cached_property
     def _missed_erases(self) -> list[MissedDelete]:
         return list(find_missed_erases(self.original.ops, self._initial, self._fault_times))
 
-    @cached_property
-    def _resurrections(self) -> dict[int, MissedDelete]:
-        """The erased values that came back, by the call rank of the operation that found them."""
-        return {miss.observer.call_rank: miss for miss in self._missed_erases if miss.is_resurrected}
-
     def _classify(self, op: Operation) -> AnomalyName | None:
-        if op.call_rank in self._resurrections:
-            return AnomalyName.RESURRECTED_VALUE
         if self._is_unexpected(op) and describe_damage(value_after(op)) is not None:
             return AnomalyName.DAMAGED_VALUE
         return super()._classify(op)
-
-    def explain(self, violation: Violation) -> str:
-        resurrection = self._resurrections.get(violation.blocked.call_rank)
-        if resurrection is None:
-            return ""
-        value, erase, observer, _ = resurrection
-        order = f"{describe_operation(observer)} after {describe_operation(erase)}"
-        return f"{order}, and nothing wrote {format_value(value)} in between: a resurrected value"
 
     def _is_unexpected(self, op: Operation) -> bool:
         is_read = op.returned and not is_update(op) and value_after(op) is not UNSET
@@ -325,12 +338,20 @@ class _MapAnomalies(_ValueAnomalies):
     def _is_unexpected(self, op: Operation) -> bool:
         return not self._is_satisfiable(op)
 
+    @cached_property
+    def _missed_erases(self) -> list[MissedDelete]:
+        """A key of `kv` is a register, unless something is appended to it."""
+        ops, model = self.original
+        if model.name != "kv" or any(op.f == "append" for op in ops):
+            return []
+        return list(find_missed_erases([_as_register_operation(op) for op in ops], model.initial, self._fault_times))
+
     def _find_misses(self) -> Sequence[Miss]:
         """Return the misses among the satisfiable operations, register by register if the model has projections."""
         ops = [op for op in self.original.ops if self._is_satisfiable(op)]
         model = self.original.model
         if model.projections is None:
-            return list(find_string_misses(ops, model.initial, self._fault_times))
+            return self._excuse_lagging_reads(find_string_misses(ops, model.initial, self._fault_times))
         ops_by_name = defaultdict[Hashable, list[Operation]](list)
         for op in interruptible(ops):
             for name in model.projections.names(op):
@@ -618,6 +639,13 @@ def _forget_outcomes(ops: Sequence[Operation], should_forget: Callable[[Operatio
         for op in ops
         if not (op.status == "fail" and should_forget(op))
     ]
+
+
+def _as_register_operation(op: Operation) -> Operation:
+    """Return a `get` or a `put` as a read or a write, with null for a missing key."""
+    if op.f == "get":
+        return structs.replace(op, f="read", result=None if op.result == MISSING_STRING else op.result)
+    return structs.replace(op, f="write", value=None if op.value == MISSING_STRING else op.value)
 
 
 def _as_plain_write(update: Operation) -> Operation:

@@ -14,7 +14,8 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.operation import Process
 from splitbrain.checkers.models.hints import as_elements
-from splitbrain.checkers.models.register import cell_access, is_erase
+from splitbrain.checkers.models.register import cell_access
+from splitbrain.checkers.models.replies.normalize import DELETES
 
 
 class MissedDelete(NamedTuple):
@@ -29,8 +30,8 @@ class MissedDelete(NamedTuple):
 def find_missed_erases(
     ops: Sequence[Operation], initial: Hashable, fault_times: Sequence[float]
 ) -> Iterator[MissedDelete]:
-    """Yield each operation on one register that found an erased value."""
-    erases = [op for op in interruptible(ops) if is_erase(op) and op.status == "ok"]
+    """Yield each operation on one register that found a deleted value, whatever the history calls a delete."""
+    erases = [op for op in interruptible(ops) if op.recorded_as in DELETES and op.status == "ok"]
     if not erases:
         return
     writers = defaultdict[Hashable, list[Operation]](list)

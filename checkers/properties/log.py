@@ -6,8 +6,10 @@ nothing about transactions, since Kafka interleaves them.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
+from itertools import accumulate, groupby
+from operator import attrgetter
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History
@@ -267,11 +269,34 @@ class _LogCheck:
                 lost = _describe(append.offset, append.value)
                 clause = f"polled {_describe(*poll.records[0])}, but no process polled {lost}: a lost write"
                 return self._report(AnomalyName.LOST_WRITE, poll, clause, append)
+        if lost_between := self._find_lost_between(unpolled):
+            return lost_between
         if acknowledged := next((append for append in unpolled if append.status == "ok"), None):
             reason = (
                 f"no poll reached the record of [{operations[acknowledged.index]}], so its loss would go undetected"
             )
             return Undecided(log.key, reason)
+        return None
+
+    def _find_lost_between(self, unpolled: Sequence[Append]) -> Contradiction | None:
+        """Find a record without an offset that was sent between two records which leave no offset for it."""
+        unplaced = [append for append in unpolled if append.status == "ok" and append.value not in self._offsets]
+        if not unplaced:
+            return None
+        neighbours = _Neighbours(self._committed, self._offsets)
+        known = sorted(self._records)
+        for append in interruptible(unplaced):
+            low, high = neighbours.find(append)
+            if low is None or high is None or low >= high:
+                continue
+            if bisect_left(known, high) - bisect_left(known, low) == high - low:
+                (before, low_source), (after, high_source) = self._records[low], self._records[high]
+                order = f"after {_describe(low, before)} and before {_describe(high, after)}"
+                clause = (
+                    f"appended {format_value(append.value)} {order}, but no offset between them has it: a lost write"
+                )
+                others = self._appends[before], self._appends[after], low_source, high_source
+                return self._report(AnomalyName.LOST_WRITE, append, clause, *others)
         return None
 
     def _report(self, anomaly: AnomalyName, source: _Source, clause: str, *others: _Source) -> Contradiction:
@@ -280,6 +305,33 @@ class _LogCheck:
         proofs = [self._proofs[step.index] for step in steps if type(step) is Append and step.index in self._proofs]
         blocked, *window = (self._history.operations[step.index] for step in (*steps, *proofs))
         return Contradiction(self._log.key, anomaly, f"process {blocked.process} {clause}", blocked, window)
+
+
+class _Neighbours:
+    """An index of the appends whose offsets are known, by when they took place."""
+
+    def __init__(self, appends: Sequence[Append], offsets: Mapping[object, int]) -> None:
+        self._offsets = offsets
+        self._by_operation = {index: list(steps) for index, steps in groupby(appends, attrgetter("index"))}
+        placed = [append for append in interruptible(appends) if append.value in offsets]
+        by_end = sorted(placed, key=attrgetter("end"))
+        self._ends = [append.end for append in by_end]
+        self._highest_until = list(accumulate((offsets[append.value] for append in by_end), max))
+        self._calls = [append.call for append in placed]
+        self._lowest_from = list(accumulate((offsets[append.value] for append in reversed(placed)), min))[::-1]
+
+    def find(self, append: Append) -> tuple[int | None, int | None]:
+        """Return the highest offset of the appends that precede this append, and the lowest of those that follow."""
+        ended = bisect_left(self._ends, append.call)
+        later = bisect_left(self._calls, append.end)
+        lower = self._highest_until[max(ended - 1, 0) : ended]
+        higher = self._lowest_from[later : later + 1]
+
+        steps = self._by_operation[append.index]  # the steps of one transaction are in order too
+        position = steps.index(append)
+        lower += [self._offsets[step.value] for step in steps[:position] if step.value in self._offsets]
+        higher += [self._offsets[step.value] for step in steps[position + 1 :] if step.value in self._offsets]
+        return max(lower, default=None), min(higher, default=None)
 
 
 def _precedes(first: _Source, second: _Source) -> bool:
