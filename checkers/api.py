@@ -8,6 +8,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from numbers import Real
+
+from msgspec import structs
 
 from splitbrain.checkers import models
 from splitbrain.checkers.budget import (
@@ -20,8 +23,10 @@ from splitbrain.checkers.budget import (
 )
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import pluralize
+from splitbrain.checkers.history.leases import GRANTS, RENEW
 from splitbrain.checkers.history.operation import Event, HistoryError, Operation
 from splitbrain.checkers.kernels.loader import advise_if_slow
+from splitbrain.checkers.leases import LEASED_MODELS, UncheckedLeasesError, supports_leases
 from splitbrain.checkers.linearizability.dispatch import is_automatic, require_engine
 from splitbrain.checkers.linearizability.keys import build_timeout_result, check_keys
 from splitbrain.checkers.linearizability.witness import replay
@@ -29,7 +34,7 @@ from splitbrain.checkers.mistyped_replies import TypedCheck
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
 from splitbrain.checkers.models.hooks import hooks_of
 from splitbrain.checkers.models.properties import EVENTUAL, choose_consistency, eventual, is_property_model, relax
-from splitbrain.checkers.models.replies.normalize import normalize_history
+from splitbrain.checkers.models.replies.normalize import normalize_history, replace_operations
 from splitbrain.checkers.models.replies.types import ReplySurvey, ReplyTypes
 from splitbrain.checkers.models.validation import (
     BuiltInStep,
@@ -62,6 +67,8 @@ def check(
     isolation: str | None = None,
     consistency: str | None = None,
     survey: ReplySurvey | None = None,
+    lease: float | None = None,
+    lease_margin: float | None = None,
 ) -> Result:
     """Return whether some order of the operations respects real time and satisfies the model, with the proof.
 
@@ -77,6 +84,9 @@ def check(
     - `consistency` is "linearizable" or "eventual". With "eventual", only the final reads of a set, a counter or a
       register must be up to date. It is the default for a set with an operation named `broadcast`, and for a register
       with a `final-read`. For the model `watch`, it may be "redelivers", "session-scans" or "redelivers,session-scans".
+    - `lease` is the length of a lock's lease, or the time to live of a key, for each `acquire` and each write that has
+      no `lease` of its own. `lease_margin` is how much earlier a lease may end; by default, 2% of its length. Both have
+      the unit of the history's times, which is nanoseconds for events.
 
     `clock`, `meter` and `survey` are for the harness, and you can ignore them:
 
@@ -91,15 +101,15 @@ def check(
     Raises HistoryError or ModelError for input that cannot be checked.
     """
     require_engine(engine)
-    model = models.get(model) if isinstance(model, str) else model
-    if not isinstance(model, Model):
-        raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a custom Model")
+    model = _to_model(model)
     owns_meter = meter is None
     meter = meter or Meter(budget, clock)
     try:
         with interruptible_by(meter):
             history = _to_history(history)
-            return _run_pipeline(history, model, engine, all_keys, meter, isolation, consistency, survey)
+            history = _apply_lease_arguments(history, model, lease, lease_margin)
+            result = _run_stages(history, model, engine, all_keys, meter, isolation, consistency, survey, lease_margin)
+            return _require_checked_leases(result, history, model, consistency)
     except BudgetExceededError as error:
         return build_timeout_result(error, len(history) if isinstance(history, History) else 0)
     finally:
@@ -107,7 +117,14 @@ def check(
             advise_if_slow(meter.seconds, has_timed_out=meter.seconds_left == 0)
 
 
-def _run_pipeline(
+def _to_model(model: Model | str) -> Model:
+    model = models.get(model) if isinstance(model, str) else model
+    if not isinstance(model, Model):
+        raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a custom Model")
+    return model
+
+
+def _run_stages(
     history: History,
     model: Model,
     engine: str,
@@ -116,6 +133,7 @@ def _run_pipeline(
     isolation: str | None,
     consistency: str | None,
     survey: ReplySurvey | None,
+    lease_margin: float | None,
 ) -> Result:
     """Return the result of `check`. Isolation levels and properties leave early, for checkers of their own."""
     # Validate the request.
@@ -133,6 +151,9 @@ def _run_pipeline(
     if is_property_model(model):
         return _check_properties(history, relax(model, consistency), engine, all_keys)
     model = wrap_model(model)
+    if supports_leases(model) and history.has_leases:
+        source = ViolationSource(history, model, survey or ReplySurvey(history, model))
+        return _check_leases(source, lease_margin, engine, meter)
     require_known_operations(history, model)
 
     with report_model_errors(model, history):
@@ -180,6 +201,42 @@ def _check_properties(history: History, model: Model, engine: str, all_keys: boo
         raise ModelError(f"model {model.name} needs no linearization, so engine {engine} does not apply; omit it")
     require_known_operations(history, model)
     return check_properties(history, model, all_keys)
+
+
+def _apply_lease_arguments(history: History, model: Model, lease: float | None, margin: float | None) -> History:
+    """Return the history with the length `lease` for each grant that has none. Raises ModelError."""
+    for name, value in (("lease", lease), ("lease_margin", margin)):
+        if value is not None and not (isinstance(value, Real) and not isinstance(value, bool) and value >= 0):
+            raise ModelError(f"{name}={value!r}: expected a length of 0 or more, in the unit of the history's times")
+        if value is not None and not supports_leases(model):
+            raise ModelError(f"model {model.name} has no leases; only {', '.join(LEASED_MODELS)} do")
+    if lease is None:
+        return history
+    operations = [structs.replace(op, lease=lease) if op.f in GRANTS and op.lease is None else op for op in history]
+    return replace_operations(history, operations)
+
+
+def _check_leases(source: ViolationSource, margin: float | None, engine: str, meter: Meter) -> Result:
+    """Check a history with leases against a wrapped model that supports them."""
+    from splitbrain.checkers.leases.check import LeaseCheck
+
+    history, model, survey = source
+    require_known_operations(history, replace(model, operations=model.operations | {RENEW}))
+    check_part = LeaseCheck(model, survey, margin, engine, meter).run
+    with report_model_errors(model, history):
+        typed = TypedCheck(history, model, ReplyTypes(survey, model), meter, lambda part, _: check_part(part))
+        result = typed.check_linearizability(all_keys=False)
+    return _show_failed_write(result)
+
+
+def _require_checked_leases(result: Result, history: History, model: Model, consistency: str | None) -> Result:
+    """Return the result. Raises UncheckedLeasesError if an expiry that a built-in model lacks may explain it."""
+    if result.verdict is not Verdict.INVALID or not is_built_in(model.step) or not history.has_leases:
+        return result
+    if supports_leases(model) and choose_consistency(history, model, consistency) != EVENTUAL:
+        return result
+    problem = f"invalid if nothing expires, but the history has leases, which this check of a {model.name} cannot judge"
+    raise UncheckedLeasesError(f"{history.source}: {problem}")
 
 
 def check_source(source: ViolationSource, meter: Meter, engine: str = "auto", all_keys: bool = False) -> Result:
@@ -284,17 +341,29 @@ def _chain_witnesses(result: Result) -> Iterator[Operation]:
 
 
 def _diagnose_violation(result: Result) -> Result:
-    """Return the result with the anomaly of its violation named.
+    """Return the result with the anomaly of its violation named, and with any failed write that caused it.
 
-    The result is unchanged if the history has more than MAX_DIAGNOSED_OPERATIONS, or if time runs out.
+    The anomaly is not named if the history has more than MAX_DIAGNOSED_OPERATIONS. Nothing changes if time runs out.
     """
     violation = result.violation
-    if violation is None or violation.source is None or len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:
+    if violation is None or violation.source is None:
         return result
+    if len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:
+        return _show_failed_write(result)
     from splitbrain.checkers.anomalies.diagnosis import Diagnoser
 
     with suppress(BudgetExceededError):
         return result.with_violation(Diagnoser(violation.source).diagnose(violation))
+    return result
+
+
+def _show_failed_write(result: Result) -> Result:
+    if result.violation is None:
+        return result
+    from splitbrain.checkers.anomalies.failed_writes import show_failed_write
+
+    with suppress(BudgetExceededError):
+        return result.with_violation(show_failed_write(result.violation))
     return result
 
 
@@ -326,6 +395,7 @@ def check_versions(
     all_keys: bool = False,
     meter: Meter | None = None,
     survey: ReplySurvey | None = None,
+    lease_margin: float | None = None,
 ) -> tuple[str, Result]:
     """Check registers whose versions either count updates or merely increase. Return the model's name and the result.
 
@@ -335,10 +405,13 @@ def check_versions(
     meter = meter or Meter(budget)
     counting = models.versioned_register(initial)
     growing = models.revision_register(initial)
-    result = check(history, counting, engine=engine, all_keys=all_keys, meter=meter, survey=survey)
+    check_with = partial(
+        check, history, engine=engine, all_keys=all_keys, meter=meter, survey=survey, lease_margin=lease_margin
+    )
+    result = check_with(counting)
     if result.verdict is not Verdict.INVALID:
         return counting.name, result
-    other = check(history, growing, engine=engine, all_keys=all_keys, meter=meter, survey=survey)
+    other = check_with(growing)
     with suppress(BudgetExceededError), interruptible_by(meter):
         if other.verdict is Verdict.INVALID and models.may_be_counts(history):
             return counting.name, result

@@ -30,6 +30,7 @@ from splitbrain.checkers.formats.mapping.conventions import (
     is_native,
 )
 from splitbrain.checkers.formats.mapping.fields import FieldMapper
+from splitbrain.checkers.formats.mapping.leases import LeaseConverter, LeaseDoubt, find_lease_field, settle_leases
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
@@ -65,6 +66,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
       `possible_result` one that may hold results. `field_names` has the field of each role.
     - `ambiguous_number` is the line and the text of a CSV cell that may equal another cell only as a number.
     - `unterminated_cas_line` is the last line, if it counts as a cas mismatch although its error may be cut off.
+    - `lease_doubt` is set if the file has leases that `history` lacks, because their lengths or units are unknown.
     - `reload` reads the file again with other `conventions`, charging a meter.
     """
 
@@ -88,6 +90,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     conventions: Conventions = DEFAULT_CONVENTIONS
     reload: "Callable[[Conventions, Meter | None], LoadedHistory] | None" = None
     condition_ambiguity: str = ""
+    lease_doubt: LeaseDoubt | None = None
 
     def find_ambiguity_if_valid(self, model: str) -> str:
         """Return the error to report instead of a valid verdict by that model, or ""."""
@@ -105,7 +108,14 @@ def read(
 
     Use `load` to learn whether an invalid verdict would depend on a guess, or on a line that was dropped.
     """
-    return load(path, msgspec.convert(conventions, Conventions), limits=limits, meter=meter).history
+    loaded = load(path, msgspec.convert(conventions, Conventions), limits=limits, meter=meter)
+    asks_for_leases = "lease" in loaded.field_names or loaded.conventions.lease is not None
+    if loaded.lease_doubt is not None and asks_for_leases:
+        advice = "give `time_unit` and `lease_unit`, or `ignore` the field"
+        raise HistoryError(
+            f"{loaded.history.source}: leases and times cannot be compared without their units; {advice}"
+        )
+    return loaded.history
 
 
 def load(
@@ -127,6 +137,7 @@ def _load(
     fields = FieldMapper(str(path), conventions.fields, conventions.renames, conventions.ignore)
     recording = Recording(str(path), meter, limits)
     numbers = NumberCells(as_text=conventions.numbers == "text")
+    leases = LeaseConverter(fields, conventions)
     recording.by_index = conventions.order != "time"
     with open_binary(path, limits=limits, meter=meter, copy=copy) as file:
         consumed: list[bytes] = []
@@ -137,9 +148,12 @@ def _load(
             conventions = replace(conventions, failed_cas=FAILED_CAS_BY_FORMAT[form])
         batches = _parse(form, consumed, file, fields, numbers, conventions.truncated_tail, limits)
         batches = _note_faults(batches, recording.fault_names)
+        batches = map(leases.convert, batches) if leases.is_needed else batches
         keyed = _add_batches(recording, batches, form, conventions, fields, meter)
     if numbers.exist and conventions.numbers == "auto" and {"append", "get"} <= recording.names.keys():
         return reload(replace(conventions, numbers="text"), meter)
+    if (lease_field := find_lease_field(fields, conventions)) is not None:
+        return reload(replace(conventions, fields=conventions.fields | {"lease": lease_field}), meter)
     recording.replies_have_keys = fields.calls.has_late_keys
     recording.has_sequential_processes = not fields.has_porcupine_operations
     fields.require_complete(len(recording))
@@ -147,6 +161,7 @@ def _load(
         ambiguity.require_all_explained(fields)
     order: Order = "time" if fields.are_operations else conventions.order
     with interruptible_by(meter or Meter(Budget())):
+        lease_doubt = settle_leases(recording, leases, fields, conventions, is_jepsen=form in JEPSEN_FORMATS)
         loaded = _order_events(recording, form, keyed, order)
         truncation = _describe_dropped_line(fields, loaded.history, order)
     ambiguity.require_values(fields, loaded.history)
@@ -165,6 +180,7 @@ def _load(
         unterminated_cas_line=fields.unterminated_cas_line if conventions.failed_cas == "auto" else 0,
         conventions=conventions,
         reload=reload,
+        lease_doubt=lease_doubt,
     )
 
 

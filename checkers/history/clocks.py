@@ -1,4 +1,4 @@
-"""Wrong clocks of nodes, and which of them can give an update an older timestamp than an update before it.
+"""Wrong clocks of nodes: how wrong they are, and which can give an update an older timestamp than an earlier update.
 
 A store in which the last writer wins orders updates by such timestamps. It is assumed to take each timestamp between
 the call and the return of the update, from the clock of any node.
@@ -44,6 +44,10 @@ class WrongClock(NamedTuple):
             return 0.0
         last_ns = min(latest_ns, self.end_ns)
         return max(0.0, -min(self._list_errors_ns(last_ns)))
+
+    def measure_error_ns(self, time_ns: float) -> float:
+        """Return how wrong the clock has been at most, in either direction, until that time."""
+        return max(map(abs, self._list_errors_ns(min(time_ns, self.end_ns))))
 
     def _list_errors_ns(self, time_ns: float) -> tuple[float, float]:
         """Return two errors between which the clock has stayed until that time."""

@@ -130,7 +130,7 @@ UPDATES = frozenset({"write", "put", "set", "add", "remove", "enqueue", "push", 
 READ_OPERATIONS = frozenset({"read", "get", "dequeue", "pop", "contains", "peek", "txn"})
 """Operations for which null is a meaningful result."""
 
-ECHOING_OPERATIONS = UPDATES - {"add"} | {"cas", "acquire", "release"}
+ECHOING_OPERATIONS = UPDATES - {"add"} | {"cas", "acquire", "release", "renew"}
 """Operations that may echo their argument as the result. `add` is excluded, since it may return the new total."""
 
 

@@ -21,7 +21,7 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.clocks import WrongClock
+from splitbrain.checkers.history.clocks import WrongClock, is_named_like_clock_fault
 from splitbrain.checkers.history.columnar.arrays import group_by_key
 from splitbrain.checkers.history.columnar.codes import TYPE_BITS
 from splitbrain.checkers.history.columnar.columns import (
@@ -70,6 +70,14 @@ class Faults(NamedTuple):
 
     events: Sequence[FaultEvent] = ()
     wrong_clocks: Sequence[WrongClock] | None = None
+
+    def find_clock_fault(self) -> FaultEvent | None:
+        """Return the first event that may have changed a clock, if there is no ledger that knows better."""
+        if self.wrong_clocks is not None:
+            return None
+        # Jepsen's text formats give no fault a name.
+        suspects = (fault for fault in self.events if fault.name == NEMESIS or is_named_like_clock_fault(fault.name))
+        return next(suspects, None)
 
 
 _NO_FAULTS = Faults()
@@ -163,6 +171,13 @@ class History:
             return UNKNOWN_PROCESS not in self.operations.recording.processes
         return all(op.process != UNKNOWN_PROCESS for op in self)
 
+    @property
+    def has_leases(self) -> bool:
+        """Whether any operation has a lease."""
+        if isinstance(self.operations, RecordedOperations):
+            return self.operations.recording.lease is not None
+        return any(op.lease is not None for op in self.operations)
+
     def at(self, places: Sequence[int]) -> Sequence[Operation]:
         """Return the operations at the indexes `places`, in that order. For a long history, the result is lazy."""
         return self.operations if places == range(len(self)) else select_operations(self.operations, places)
@@ -250,15 +265,15 @@ def prefix_operations(operations: Sequence[Operation], rank: int) -> Sequence[Op
     called = bisect_left(operations, rank, key=_call_rank)
     if isinstance(operations, LazyOperations):
         return operations.until(called, rank)
-    return [op if op.return_rank <= rank else _as_pending(op) for op in operations[:called]]
+    return [op if op.return_rank <= rank else as_pending(op) for op in operations[:called]]
 
 
-def _as_pending(op: Operation) -> Operation:
+def as_pending(op: Operation) -> Operation:
     """Return the operation as it was before it returned: indeterminate, and without a result."""
     return Operation(
         f=op.f, value=op.value, process=op.process, key=op.key, status="info", call_time=op.call_time,
         call_rank=op.call_rank, call_index=op.call_index, return_index=op.return_index, line=op.line,
-        recorded_as=op.recorded_as, call_inferred=op.call_inferred,
+        recorded_as=op.recorded_as, call_inferred=op.call_inferred, lease=op.lease,
     )  # fmt: skip
 
 
@@ -312,6 +327,8 @@ def _find_problem(op: Operation) -> str:
         return f"has error {op.error!r}; an error must be a string"
     if not isinstance(op.echoed, bool):
         return f"has echoed {op.echoed!r}; it must be True or False"
+    if op.lease is not None and not (_is_time(op.lease) and op.lease >= 0):
+        return f"has lease {op.lease!r}; a lease must be a length of 0 or more, in the unit of the times"
     if not _is_time(op.call_time):
         return f"has call_time {op.call_time!r}; every operation needs the time of its call, a number"
     if op.return_time is None:

@@ -51,6 +51,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     - `error` says why the operation did not succeed.
     - `version` is the register's version, if the reply had one.
     - `actual` is the value that a failed cas found in the register.
+    - `lease_ns` is the length of the lease that an `acquire` or a `renew` asks for, or the time to live of a write.
 
     Fields that are `msgspec.UNSET` are not written to the file.
     """
@@ -66,6 +67,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     version: int | UnsetType = UNSET
     actual: Any = UNSET
     replied: bool | UnsetType = UNSET
+    lease_ns: int | UnsetType = UNSET
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_defaults=True):
@@ -79,6 +81,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
       it expected. A failed cas reveals something about the register's value only if it has this error, or if `actual`
       holds the value that it found. The checker ignores any other failed cas.
     - `echoed` means that `result` only repeats the argument. Some file formats record "no result" in this way.
+    - `lease` is the length of the lease that an `acquire` or a `renew` asks for, or the time to live of a write. It has
+      the unit of the times.
 
     Times may be in any unit. An operation with a `call_time` but no `return_time` never returned, and is treated as
     "info" regardless of its status. Both times are None if the history was recorded without times.
@@ -118,6 +122,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
     recorded_as: str = ""
     call_inferred: bool = False
     reported: Any = None
+    lease: float | None = None
 
     @property
     def returned(self) -> bool:

@@ -20,6 +20,7 @@ PAST_TENSE = {
     "generate": "generated",
     "acquire": "acquired it",
     "release": "released it",
+    "renew": "renewed it",
 }
 
 
@@ -51,7 +52,7 @@ def _describe_success(op: Operation) -> str:
         return f"called {_describe_call(op)}" + (f" and got {format_value(op.result)}" if has_result(op) else "")
     if f in READ_OPERATIONS or (f == "generate" and op.value is None):
         return f"{PAST_TENSE[f]} {format_value(op.result)}"
-    names_owner = f in ("acquire", "release") and op.value not in (None, op.process)
+    names_owner = f in ("acquire", "release", "renew") and op.value not in (None, op.process)
     owner = f" for {format_value(op.value)}" if names_owner else ""
     argument = f" {format_value(op.value)}" if f in UPDATES else owner
     return f"{PAST_TENSE[f]}{argument}" + (f" and got {format_value(op.result)}" if has_result(op) else "")

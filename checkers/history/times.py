@@ -73,6 +73,12 @@ class TimeFormatter:
             return f"{called}{self.suffix}, never returned"
         return f"{called} to {self.format_return(operation)}{self.suffix}"
 
+    def format_duration(self, duration: float) -> str:
+        """Format the length of a period, with its unit if that is known."""
+        number = duration / NS_PER_MS if self._in_ms else duration
+        digits = 3 if self._in_ms else 6
+        return f"{number:.{digits}f}".rstrip("0").removesuffix(".") + self.suffix
+
     def _format_time(self, time: float) -> str:
         """Format a time relative to the start, in milliseconds if `_in_ms` and otherwise in its own unit."""
         if self._in_ms:

@@ -113,6 +113,11 @@ class TimeFormats:
         for shape, line in shapes.items():
             self._first_lines.setdefault(_classify(shape), line)
 
+    @property
+    def have_units(self) -> bool:
+        """Whether the times say what unit they have, as dates do, and so have been parsed as nanoseconds."""
+        return not self._first_lines.keys().isdisjoint((ZONED, LOCAL, CLOCK, WITH_UNIT))
+
     def find_conflict(self, source: str, times: Sequence[int]) -> str:
         """Return an error message if the times, which are given in nanoseconds, cannot be compared; otherwise ""."""
         lines = dict(self._first_lines)

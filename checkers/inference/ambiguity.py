@@ -23,6 +23,7 @@ from splitbrain.checkers.history.display import format_value, format_values, one
 from splitbrain.checkers.history.steps import normalize_action
 from splitbrain.checkers.history.values import Boolean, to_json_value
 from splitbrain.checkers.inference.check import MAX_OPERATIONS_FOR_HINT, ModelCheck, ModelResult
+from splitbrain.checkers.inference.leases import confirm_leases
 from splitbrain.checkers.inference.recheck import recheck, reload
 from splitbrain.checkers.inference.results import confirm_results, resolve_names
 from splitbrain.checkers.models import ModelError
@@ -51,7 +52,11 @@ NO_UPDATE_WARNING = "no update succeeded, so this history says little about the 
 
 def check_and_confirm(check: ModelCheck) -> ModelResult:
     """Return the outcome of the check, with the ignored fields named in its reason. Raises ModelError, HistoryError."""
-    check = replace(check, results=resolve_names(check))
+    return confirm_leases(replace(check, results=resolve_names(check)), _check_one_reading)
+
+
+def _check_one_reading(check: ModelCheck) -> ModelResult:
+    """Do what `check_and_confirm` does, with the leases that the loaded history has."""
     outcome = _run(check)
     try:
         if outcome.result.verdict is Verdict.INVALID:

@@ -20,6 +20,7 @@ from splitbrain.checkers.history.sorting import Disorder, TimeOrder
 from splitbrain.checkers.inference.initial import MODELS_WITH_UNKNOWN_INITIAL, InitialValue, candidate_initial_values
 from splitbrain.checkers.inference.updates import SIZE, STATUS, apply_meanings
 from splitbrain.checkers.isolation import IsolationAnomaly
+from splitbrain.checkers.leases import UncheckedLeasesError, supports_leases
 from splitbrain.checkers.linearizability.keys import has_completed_operation
 from splitbrain.checkers.linearizability.results import combine_results
 from splitbrain.checkers.models import ModelError
@@ -83,6 +84,7 @@ class ModelCheck(Struct, frozen=True):
     consistency: str | None = None
     negative_balances: bool = False
     results: dict[str, str] = {}
+    lease_margin_ns: int | None = None
 
     @property
     def is_guessed(self) -> bool:
@@ -247,11 +249,12 @@ class ModelCheck(Struct, frozen=True):
         engine = self.engine
         all_keys = self.all_keys
         meter = self.meter
+        margin = self.lease_margin_ns
         has_versions = self.is_guessed and not (self.counts_versions or self.isolation) and _has_versions(history, name)
         has_versions = has_versions and self.consistency != EVENTUAL
         if has_versions and not self.results:
             name, result = check_versions(
-                history, initial, engine=engine, all_keys=all_keys, meter=meter, survey=survey
+                history, initial, engine=engine, all_keys=all_keys, meter=meter, survey=survey, lease_margin=margin
             )
             model = models.get(name, initial)
         else:
@@ -268,7 +271,11 @@ class ModelCheck(Struct, frozen=True):
                 isolation=self.isolation,
                 consistency=self.consistency,
                 survey=survey,
+                lease_margin=margin,
             )
+            if result.verdict is Verdict.INVALID and self.results and history.has_leases and not supports_leases(model):
+                problem = "invalid if nothing expires, but leases cannot be checked together with these results"
+                raise UncheckedLeasesError(f"{history.source}: {problem}")
         return ModelResult(name, result, ((result, model),))
 
     def _find_truncated_cas(self, window: Sequence[Operation]) -> str:

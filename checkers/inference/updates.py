@@ -53,6 +53,10 @@ def apply_meanings(history: History, model: Model, meanings: Mapping[str, str]) 
     for f, meaning in meanings.items():
         if meaning not in possible:
             raise ModelError(f"--result {f}={meaning}: for model {model.name}, expected one of {', '.join(possible)}")
+    if history.has_leases:  # only the model itself can check them
+        statuses = {f for f, meaning in meanings.items() if meaning == STATUS}
+        history = replace_operations(history, [_apply_status(op) if op.f in statuses else op for op in history])
+        meanings = {f: meaning for f, meaning in meanings.items() if f not in statuses}
     extended = {f: meaning for f, meaning in meanings.items() if not _is_simple(meaning, model)}
     if extended.get("cas") in (PREVIOUS, CURRENT) and _only_failures_report_values(history):
         del extended["cas"]
@@ -99,6 +103,13 @@ def _apply_simple_meaning(op: Operation, model: Model, meaning: str | None) -> O
     if not _is_simple(meaning, model) or op.result == FALSE:
         return op
     return replace(op, result=None if meaning == IGNORE else op.result, echoed=False)
+
+
+def _apply_status(op: Operation) -> Operation:
+    """Return the update as failed if its result is a refusal, and otherwise without its result."""
+    if op.status == "ok" and is_refusal(op.result):
+        return replace(op, status="fail", error="refused")
+    return replace(op, result=None, echoed=False)
 
 
 def _extend_model(model: Model, meanings: Mapping[str, str], model_names: Mapping[str, str]) -> Model:

@@ -180,6 +180,11 @@ def is_automatic(name: str) -> bool:
     return name == "auto"
 
 
+def is_reference(name: str) -> bool:
+    """Return whether the user has asked for the Wing-Gong search."""
+    return name == WING_GONG.name
+
+
 def choose_first_engine(problem: Problem) -> Engine:
     """Return the first engine of `ENGINES_IN_ORDER` that applies to the problem."""
     for engine in ENGINES_IN_ORDER:

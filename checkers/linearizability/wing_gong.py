@@ -20,6 +20,7 @@ from splitbrain.checkers.history.operation import NEVER, Operation, kind_key
 from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model, State
+from splitbrain.checkers.models.hooks import hooks_of
 
 if TYPE_CHECKING:
     import networkx as nx
@@ -159,6 +160,8 @@ class _Reductions:
 
     def order_equivalent_operations(self) -> Iterator[tuple[int, int]]:
         """Yield edges that put equal indeterminate operations in call order. They are interchangeable."""
+        if hooks_of(self._model).reads_times:
+            return
         by_kind: dict[object, list[int]] = {}
         for index, op in enumerate(self._operations):
             if not op.returned:

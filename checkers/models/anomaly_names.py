@@ -40,6 +40,8 @@ class AnomalyName(StrEnum):
     TORN_SCAN = "torn scan"
     REVISION_GOES_BACK = "revision goes back"
     CONFLICTING_REVISIONS = "conflicting revisions"
+    TWO_HOLDERS = "two holders within one lease"
+    EARLY_EXPIRY = "early expiry"
 
 
 LABELS = {

@@ -13,6 +13,7 @@ from splitbrain.checkers.damaged_values import describe_damage
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import READ_OPERATIONS
+from splitbrain.checkers.history.leases import RENEW
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.steps import has_log_steps
 from splitbrain.checkers.history.values import Boolean, Map, as_integer
@@ -64,6 +65,8 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     names = {op.f for op in examples}
     if not names:
         return "register"
+    if RENEW in names and len(names) > 1:  # locks and keys both have it
+        return guess([op for op in operations if op.f != RENEW], counted=counted)
     if "txn" in names and has_predicates(op.value or op.result for op in operations):
         return PREDICATE
     if names <= WATCH_OPERATIONS and names - {"put", "delete"}:

@@ -62,6 +62,9 @@ class Hooks:
     has_slow_rules: bool = False
     """Whether the compiled search rejects a long history sooner than `find_anomaly` does."""
 
+    reads_times: bool = False
+    """Whether the step depends on the times of an operation, so that no two operations are interchangeable."""
+
     def attach_to(self, *steps: Step) -> None:
         """Make these the hooks of every model that has one of the step functions."""
         for step in steps:

@@ -15,6 +15,7 @@ from msgspec import UNSET
 
 from splitbrain.checkers.budget import BudgetExceededError
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.leases import RENEW
 from splitbrain.checkers.history.operation import HistoryError, Operation, kind_key
 from splitbrain.checkers.history.values import PLAIN, Boolean, exact_key, freeze, thaw
 from splitbrain.checkers.models import ILLEGAL, Illegal, Model, ModelError, State
@@ -121,7 +122,8 @@ def require_known_operations(history: History, model: Model) -> None:
         if operation.f not in model.operations:
             names = ", ".join(sorted(model.operations))
             where = history.where(operation)
-            raise ModelError(f"{where}: model {model.name} has no operation {operation.f!r}; it has {names}")
+            hint = "; with the length of a lease, locks and registers also have renew" if operation.f == RENEW else ""
+            raise ModelError(f"{where}: model {model.name} has no operation {operation.f!r}; it has {names}{hint}")
     if model.single_value or model.versioned:
         require_cas_pairs(history)
 

@@ -16,8 +16,8 @@ from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
-from splitbrain.checkers.history import NEMESIS, History, Operation
-from splitbrain.checkers.history.clocks import WrongClock, explain_reordering, is_named_like_clock_fault
+from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.clocks import WrongClock, explain_reordering
 from splitbrain.checkers.history.display import format_value, pluralize
 from splitbrain.checkers.history.history import FaultEvent, Faults
 from splitbrain.checkers.models import Model
@@ -37,11 +37,7 @@ class ClockExcuses(NamedTuple):
 
     @classmethod
     def from_faults(cls, faults: Faults) -> "ClockExcuses":
-        if faults.wrong_clocks is not None:
-            return cls(faults.wrong_clocks)
-        # Jepsen's text formats give no fault a name.
-        suspects = (fault for fault in faults.events if fault.name == NEMESIS or is_named_like_clock_fault(fault.name))
-        return cls(suspected=next(suspects, None))
+        return cls(faults.wrong_clocks or (), faults.find_clock_fault())
 
     @property
     def exist(self) -> bool:

@@ -22,7 +22,7 @@ from splitbrain.checkers.models.properties import WATCH_POLLS
 
 Keyed = Literal["auto", "yes", "no"]
 SAMPLE_INVOCATIONS = 1000  # how many invocations decide whether values are keyed
-NO_ARGUMENT = frozenset({"read", "get", "dequeue", "pop", "acquire", "release", "drain", "peek", "size"})
+NO_ARGUMENT = frozenset({"read", "get", "dequeue", "pop", "acquire", "release", "renew", "drain", "peek", "size"})
 STEP_ACTIONS = frozenset({"r", "w", "read", "write", "append", "select", "insert"})  # how steps of a transaction begin
 TAKE_KEYS = frozenset({"assign", "subscribe", "debug-topic-partitions"})  # their argument is a list of keys
 KEYED_HINT = "use --keyed yes or --keyed no"

@@ -4,7 +4,14 @@ import re
 from collections.abc import Iterator
 from shlex import quote
 
-from splitbrain.checkers.formats.mapping.fields import OUTCOMES, QUERIES, RESULT_NAMES, FieldMapper, matches_name
+from splitbrain.checkers.formats.mapping.fields import (
+    NATIVE_LEASE,
+    OUTCOMES,
+    QUERIES,
+    RESULT_NAMES,
+    FieldMapper,
+    matches_name,
+)
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.history.display import UPDATES, format_value, format_values, one_line
 from splitbrain.checkers.history.values import TRUE
@@ -176,7 +183,9 @@ def describe_mapping(fields: FieldMapper) -> str:
 
 def _list_notes(fields: FieldMapper) -> Iterator[str]:
     """Yield a phrase each for the renamed fields, the ignored fields and the skipped lines, if there are any."""
-    renamed = [f"{format_value(name)} as {role}" for role, name in fields.names.items() if name != role]
+    renamed = [
+        f"{format_value(name)} as {role}" for role, name in fields.names.items() if name not in (role, NATIVE_LEASE)
+    ]
     if renamed:
         yield f"read {', '.join(renamed)}"
     if fields.ignored:

@@ -53,6 +53,9 @@ class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     - `numbers`: whether numbers among the keys and values of a CSV file are "numeric" or "text". "auto" means text if
       strings are appended, and otherwise numeric.
     - `time_zone`: the zone of dates that have none, such as "UTC" or "+02:00".
+    - `lease`: the length of each lease or time to live that the file does not state, such as "10s".
+    - `lease_unit`: the unit of the field with the role `lease`, such as "ms", if its name does not say.
+    - `time_unit`: the unit of times that are plain numbers: "s", "ms", "us" or "ns". Only leases need it.
     """
 
     form: Format = "auto"
@@ -68,6 +71,9 @@ class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     empty: str | None = None
     numbers: Numbers = "auto"
     time_zone: Annotated[str, msgspec.Meta(pattern=f"^({TIME_ZONE})?$")] = ""
+    lease: str | None = None
+    lease_unit: Annotated[str, msgspec.Meta(pattern="^([num]?s|m|h)$")] | None = None
+    time_unit: Annotated[str, msgspec.Meta(pattern="^[num]?s$")] | None = None
 
 
 DEFAULT_CONVENTIONS = Conventions()

@@ -34,7 +34,17 @@ from splitbrain.checkers.history.values import Word, as_integer
 
 Record = Mapping[str, Any]
 NATIVE_FIELDS = frozenset(Event.__struct_fields__)
-ROLES = (*Event.__struct_fields__, "result", "start", "end", "cas", "id")
+NATIVE_LEASE = "lease_ns"
+"""The native field with the role `lease`. A field that is only called `lease` often holds an ID."""
+ROLES = (
+    *(name for name in Event.__struct_fields__ if name != NATIVE_LEASE),
+    "result",
+    "start",
+    "end",
+    "cas",
+    "id",
+    "lease",
+)
 QUERIES = READ_OPERATIONS | {"drain", "generate"}
 """Operations that are called for their results."""
 
@@ -307,6 +317,8 @@ class FieldMapper:
         roles = [role for role in ROLES if role in NATIVE_FIELDS or role in aliases]
         assigned = {name for role, name in self.names.items() if role != "result"}
         self.names = {role: role for role in roles if role in new_names and role not in assigned} | self.names
+        if NATIVE_LEASE in new_names and NATIVE_LEASE not in assigned:
+            self.names.setdefault("lease", NATIVE_LEASE)
         if not aliases:
             return
 
@@ -356,6 +368,8 @@ class FieldMapper:
         key = by_role.get("key")
         call = Event(time=by_role["start"], type="invoke", process=process, f=f, key=key, value=value)
         end = _build_event(by_role, self._infer_status(by_role, f, line), process, f)
+        if end.lease_ns is not UNSET:
+            call = replace(call, lease_ns=end.lease_ns)
         if end.type == "fail" and any(is_mismatch(by_role.get(role)) for role in ("type", "result", "error")):
             end = replace(end, error="mismatch")  # the models look only at the error
         return [call, replace(end, index=MISSING, time=by_role.get("end"))]
@@ -402,12 +416,12 @@ class FieldMapper:
         if self.are_operations:
             start = self.names["start"]
             end = self.names["end"]
-            if len({_parse_time_unit(start), _parse_time_unit(end)} - {None}) > 1:
+            if len({parse_time_unit(start), parse_time_unit(end)} - {None}) > 1:
                 problem = f"{format_value(start)} and {format_value(end)} are in different units"
                 raise HistoryError(f"{self.source}: {problem}; record both times in one unit")
 
 
-def _parse_time_unit(name: str) -> str | None:
+def parse_time_unit(name: str) -> str | None:
     """Return the pattern in `UNITS` for the unit of time that a name ends with, or None."""
     word = re.split(r"[\W_]+|(?<=[a-z])(?=[A-Z])", name.rstrip(" )]"))[-1]
     stem = f"({_START}|{_END})?(ed)?(time(stamp)?|at|ts)?"
@@ -460,6 +474,7 @@ def _is_annotation(f: object, kind: object) -> bool:
 def _build_event(by_role: Record, kind: object, process: Process, f: str) -> Event:
     """Return an event of type `kind` from a record's fields by role. A completion's result becomes its value."""
     error = by_role.get("error")
+    lease = by_role.get("lease")  # as it was recorded; `mapping.leases` converts it
     index: Any = as_integer(by_role.get("index", MISSING))
     version: Any = as_integer(by_role.get("version", UNSET))
     return Event(
@@ -474,6 +489,7 @@ def _build_event(by_role: Record, kind: object, process: Process, f: str) -> Eve
         version=int(version) if type(version) is str and re.fullmatch("[0-9]{1,18}", version) else version,
         actual=by_role.get("actual", UNSET),
         replied=by_role.get("replied", UNSET),
+        lease_ns=UNSET if lease is None else as_integer(lease),  # type: ignore[arg-type]
     )
 
 

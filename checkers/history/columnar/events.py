@@ -20,6 +20,7 @@ from splitbrain.checkers.history.columnar import kernels as k
 from splitbrain.checkers.history.columnar.codes import FAIL, INFO, INVOKE, NONE_CODE, OK, TYPE, TYPE_BITS, UNSET_CODE
 from splitbrain.checkers.history.columnar.values import ValueTable
 from splitbrain.checkers.history.display import UPDATES
+from splitbrain.checkers.history.leases import FOREVER
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import (
     MISSING,
@@ -96,6 +97,7 @@ class Recording:
         self.error: Integers | None = None
         self.actual: Integers | None = None
         self.replied: Integers | None = None
+        self.lease: Integers | None = None  # in nanoseconds, or MISSING
         self.table = ValueTable(limits)
         self.names = Interner()
         self.processes = Interner()
@@ -150,6 +152,7 @@ class Recording:
         self._add_indexes(line_column, events, before)
         self._add_times(lines, events)
         self._add_replies(lines, events, before)
+        self._add_leases(lines, events, before)
         self._charge_memory(lines)
 
     def _encode_names(self, lines: Sequence[int], events: Sequence[Event]) -> "tuple[Integers, Integers]":
@@ -313,6 +316,17 @@ class Recording:
             self.replied = self._ensure_column(self.replied, "b", 0, before)
             self.replied.extend(replied)
 
+    def _add_leases(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
+        if self.lease is None and k.is_always(events, "lease_ns", UNSET):
+            return
+        self.lease = self._ensure_column(self.lease, "q", MISSING, before)
+        for line, event in zip(lines, events, strict=True):
+            length = event.lease_ns
+            if length is not UNSET and (type(length) is not int or length < 0):
+                expected = "a lease must be a whole number of nanoseconds, 0 or more"
+                raise HistoryError(f"{self.source}:{line}: lease_ns {_short_repr(length)}; {expected}")
+            self.lease.append(MISSING if length is UNSET else min(length, FOREVER))
+
     @staticmethod
     def _ensure_column(column: "Integers | None", typecode: str, missing: int, before: int) -> "Integers":
         """Return the optional column, first creating it with `before` entries of `missing` if it does not exist."""
@@ -320,7 +334,7 @@ class Recording:
 
     def _columns(self) -> "dict[str, Integers]":
         """Return the per-event columns that exist, by attribute name."""
-        names = ("line", "code", "process", "time", "value", "key", "index", "version", "error", "actual", "replied")
+        names = ("line", "code", "process", "time", "value", "key", "index", *REPLY_FIELDS, "lease")
         return {name: column for name in names if (column := getattr(self, name)) is not None}
 
     def _charge_memory(self, lines: Sequence[int]) -> None:
@@ -332,6 +346,24 @@ class Recording:
         if not (self._meter.spend(0, grown) and self._meter.read_clock()):
             last = lines[-1] if lines else 0
             raise BudgetExceededError(f"{self._meter.exhausted} while {self.source} was read, after line {last:,}")
+
+    @property
+    def has_fractional_times(self) -> bool:
+        return self._fractional_times is not None
+
+    def find_largest_time(self) -> float | None:
+        """Return the greatest magnitude of a time as it was recorded, or None if an event of a client has no time."""
+        times: Sequence[float] = self._fractional_times or self.time
+        nemesis = self.processes.get(NEMESIS, MISSING)
+        events = zip(interruptible(times), self.code, self.process, strict=True)
+        needed = [time for time, code, process in events if code & TYPE != INFO and process != nemesis]
+        return None if MISSING in needed else max(map(abs, times), default=None)
+
+    def convert_times(self, unit_ns: int) -> None:
+        """Convert the times to nanoseconds from a unit of that many nanoseconds. Raises OverflowError."""
+        times: Sequence[float] = self._fractional_times or self.time
+        self.time = array("q", [MISSING if time == MISSING else round(time * unit_ns) for time in interruptible(times)])
+        self._fractional_times = None
 
     def pair(self) -> Pairs:
         """Order the events and pair each invocation with its completion.
@@ -349,7 +381,19 @@ class Recording:
             self._complete_arguments(pairs)
         if self.replies_have_keys and self.key is not None:
             self._complete_keys(pairs, self.key)
+        if self.lease is not None:
+            self._complete_leases(pairs, self.lease)
         return pairs
+
+    def _complete_leases(self, pairs: Pairs, lease: "Integers") -> None:
+        """Store the lease of each operation with its invocation. If the completion has another, the shorter counts."""
+        are_in_replies = all(lease[call] == MISSING for call in interruptible(pairs.calls))
+        shortest = min((length for length in lease if length != MISSING), default=MISSING)
+        for call, end in zip(interruptible(pairs.calls), pairs.ends, strict=True):
+            if end != MISSING and lease[end] != MISSING:
+                lease[call] = lease[end] if lease[call] == MISSING else min(lease[call], lease[end])
+            elif are_in_replies and (end == MISSING or self.code[end] & TYPE == INFO):
+                lease[call] = shortest  # no reply says what the operation has got
 
     def _complete_keys(self, pairs: Pairs, key: "Integers") -> None:
         """Copy each key from the completion. Raises HistoryError if there is none, since any key may be affected."""

@@ -136,6 +136,7 @@ class RecordedOperations(LazyOperations):
         name = self._names[code >> TYPE_BITS]
         process = self._processes[r.process[call]]
         error = self._errors[r.error[end]] if r.error is not None and end >= 0 else None
+        lease = None if r.lease is None or r.lease[call] == MISSING else r.lease[call]
 
         if end < 0:
             return_index = MISSING
@@ -148,7 +149,7 @@ class RecordedOperations(LazyOperations):
                 f=name, value=value, process=process, key=key, status="info", error=error,
                 call_time=None if time == MISSING else time, call_rank=call, call_index=call_index,
                 return_index=return_index, line=r.line[call], call_inferred=r.calls_inferred,
-                reported=None if end < 0 else table.value(r.value[end]),
+                reported=None if end < 0 else table.value(r.value[end]), lease=lease,
             )  # fmt: skip
         result = table.value(r.value[end])
         return_time = r.time[end]
@@ -159,11 +160,11 @@ class RecordedOperations(LazyOperations):
             call_rank=call, return_rank=end, call_index=call_index, return_index=return_index, line=r.line[call],
             return_line=r.line[end],
         )  # fmt: skip
-        if r.version is None and r.actual is None and error is None and not r.calls_inferred:
+        if r.version is None and r.actual is None and error is None and lease is None and not r.calls_inferred:
             return op
         version = None if r.version is None or r.version[end] == NO_VERSION else r.version[end]
         actual = UNSET if r.actual is None else table.value(r.actual[end])
-        return replace(op, version=version, actual=actual, error=error, call_inferred=r.calls_inferred)
+        return replace(op, version=version, actual=actual, error=error, call_inferred=r.calls_inferred, lease=lease)
 
     def outlines(self) -> list[Operation]:
         """Return stand-ins for the operations, with only the fields that a step may read."""

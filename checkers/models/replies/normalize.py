@@ -20,13 +20,14 @@ from splitbrain.checkers.history.columnar.codes import INVOKE, NONE_CODE, OK, TY
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import ERASE, UPDATES
+from splitbrain.checkers.history.leases import RENEW
 from splitbrain.checkers.history.operation import Operation, Process
 from splitbrain.checkers.history.values import FALSE, TRUE, Boolean
 from splitbrain.checkers.models.hooks import hooks_of
 from splitbrain.checkers.models.model import Model
 from splitbrain.checkers.models.properties import FINAL_READ
 
-CONDITIONAL: Final = frozenset({"cas", "acquire", "release"})
+CONDITIONAL: Final = frozenset({"cas", "acquire", "release", RENEW})
 """Operations that clients expect to fail. Null is a refusal if others return true, and 0 if others return 1."""
 REFUSABLE: Final = UPDATES | CONDITIONAL | {"transfer"}
 """Operations that may return `false` to report that they had no effect."""
