@@ -7,7 +7,6 @@ The most frequent client errors are always shown, since a run can be valid altho
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
@@ -17,7 +16,7 @@ from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.checks.outcome import Check
-from splitbrain.harness.clients.base import ANSWERS, Blocking
+from splitbrain.harness.clients.base import ANSWERS, Blocking, is_timeout_error
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.history import describe_missed_processes, find_skip_reasons, unproved_nodes
@@ -195,11 +194,6 @@ def find_last_error(events: Sequence[Event]) -> object:
     """Return the error of the last client operation that got no regular reply; None if there is none."""
     errors = (event.error for event in reversed(events) if event.process != NEMESIS and event.error)
     return next((error for error in errors if error not in ANSWERS), None)
-
-
-def is_timeout_error(error: object) -> bool:
-    """Return whether an error reads like a timeout, be it ours or one in the words of a client library."""
-    return re.search("timed out|timeout|deadline", str(error), re.IGNORECASE) is not None
 
 
 def describe_last_error(error: object, operation_timeout_s: float) -> str:

@@ -19,7 +19,6 @@ from splitbrain.harness.checks.coverage import (
     check_stats,
     error_shares,
     find_last_error,
-    is_timeout_error,
 )
 from splitbrain.harness.checks.doubts import apply_doubts
 from splitbrain.harness.checks.exercised import PointRow, Request
@@ -44,6 +43,7 @@ from splitbrain.harness.checks.points import (
 from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests
 from splitbrain.harness.checks.wanted import is_wanted_exit, put_wanted_first
+from splitbrain.harness.clients.base import is_timeout_error
 from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, HISTORY_CHECK, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
@@ -52,6 +52,7 @@ from splitbrain.harness.gaps import Gap
 from splitbrain.harness.nemesis.history import INTERRUPTED, list_successful_nodes, read_calls, recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.systems.checks import HasCaveats
+from splitbrain.harness.workloads.base import MayTestNothing
 
 SAFETY_CHECKS = ("linearizable", "invariants")
 SYSTEM_CHECKS = (*SAFETY_CHECKS, RECOVERY, EXITS, LOGS)
@@ -159,14 +160,27 @@ def _run_checks(
     bypass = _check_bypass(test, observations, requests.faults, events)
     phase_ends_ns = _list_phase_ends(test, observations)
     counted = _select_for_stats(events, observations)
-    single_update_rounds = observations.single_update_rounds
+    stats = bypass or check_stats(
+        test, counted, observations.blocking, phase_ends_ns[-1], observations.single_update_rounds
+    )
+    if stats.verdict is Verdict.VALID:
+        stats = _check_purpose(test, events) or stats
     return {
         "linearizable": check_history(test, events, phase_ends_ns, on_violation, is_cut_short, observations.excuses),
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": requests.check,
-        "stats": bypass or check_stats(test, counted, observations.blocking, phase_ends_ns[-1], single_update_rounds),
+        "stats": stats,
     }
+
+
+def _check_purpose(test: Test, events: Sequence[Event]) -> Check | None:
+    """Return an unknown row if the workload finds that it has not tested anything. Scripted operations need not."""
+    workload = test.new_workload()
+    if test.operations is not None or not isinstance(workload, MayTestNothing):
+        return None
+    reason = workload.explain_untested(events)
+    return None if reason is None else Check(Verdict.UNKNOWN, reason)
 
 
 def _select_for_stats(events: Sequence[Event], observations: RunObservations) -> Sequence[Event]:

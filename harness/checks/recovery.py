@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.audit import describe_audit
-from splitbrain.harness.checks.coverage import advise_on_timeout, describe_last_error, find_last_error, is_timeout_error
+from splitbrain.harness.checks.coverage import advise_on_timeout, describe_last_error, find_last_error
 from splitbrain.harness.checks.findings import (
     MISSING_DATA_RULE,
     FailedAudit,
@@ -37,7 +37,7 @@ from splitbrain.harness.checks.liveness import (
 from splitbrain.harness.checks.obligations import Evidence, describe_evidence
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, CheckFailure, LivenessViolation, failed_check
-from splitbrain.harness.clients.base import is_answer
+from splitbrain.harness.clients.base import is_answer, is_timeout_error
 from splitbrain.harness.cluster.ledger import RECOVERY, RUN_ENDS, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import RecordedFault, list_closing_faults, recorded_faults

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
@@ -45,6 +46,11 @@ ANSWERS = frozenset({"mismatch", "refused"})
 def is_answer(event: Event) -> bool:
     """Return whether the event is a reply from the system to a client: a success, or one of `ANSWERS`."""
     return event.process != NEMESIS and (event.type == "ok" or event.error in ANSWERS)
+
+
+def is_timeout_error(error: object) -> bool:
+    """Return whether an error reads like a timeout, be it ours or one in the words of a client library."""
+    return re.search("timed out|timeout|deadline", str(error), re.IGNORECASE) is not None
 
 
 COUNTED = "counted"

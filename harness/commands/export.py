@@ -53,6 +53,7 @@ from splitbrain.harness.stored_runs.secrets import read_secrets
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload
+from splitbrain.harness.workloads.leases import HasLeases
 
 if TYPE_CHECKING:
     from splitbrain.harness.report.bug.workflow import Summary
@@ -304,6 +305,8 @@ def _create_workload(test: Test, run: Path, is_trusted: bool) -> Workload:
     workload = WORKLOADS.find(test.workload)()
     workload.consistency = test.consistency or None
     workload.isolation = read_isolation_level(run)
+    if isinstance(workload, HasLeases) and test.lease_margin_s is not UNSET:
+        workload.lease_margin_s = test.lease_margin_s
     return workload
 
 

@@ -15,6 +15,7 @@ from splitbrain.harness.clients.cas_objects import TRANSITIONS
 from splitbrain.harness.definition import options
 from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.default_revision import SeedSource, select_revision
+from splitbrain.harness.definition.leases import read_lease_margin_s
 from splitbrain.harness.definition.options import Options, Settings, parse_concurrency
 from splitbrain.harness.definition.profiles import MIX
 from splitbrain.harness.definition.test import (
@@ -104,6 +105,7 @@ def define(
         seed=seed,
         writers=MIN_WRITERS,
         consistency=_select_consistency(system, workload),
+        lease_margin_s=read_lease_margin_s(system, workload),
         client_reports_leader=("status" in (offered or ()) and not knows_leadership) or UNSET,
         **{name: values[name] for name in Settings.__struct_fields__},
         **{name: values[name] for name in options.OPTIONAL_SETTINGS if not options.is_omitted(name, values[name])},

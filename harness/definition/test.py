@@ -41,7 +41,7 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.nemesis.selection import is_included, list_unsupported, select_layers
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, Timeouts
-from splitbrain.harness.safety.untrusted import CodeName, Count, Word
+from splitbrain.harness.safety.untrusted import CodeName, Count, Seconds, Word
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, is_simulated_program
 from splitbrain.harness.systems.run_state import get_run_state
@@ -49,6 +49,7 @@ from splitbrain.harness.systems.support import find_client_command, find_fixed_n
 from splitbrain.harness.version import VERSION
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload
+from splitbrain.harness.workloads.leases import HasLeases
 
 MAX_SEED = (1 << 63) - 1
 """The catalogue of runs stores seeds in 64 bits."""
@@ -94,7 +95,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
     `consistency` is set if the adapter promises less than usual, such as eventual consistency, and the workload can
     check that. `client_reports_leader` is set if a client process offers `status`, and the adapter has no say on
-    leaders.
+    leaders. `lease_margin_s` is set if the adapter declares it; the length of leases is recorded in the history.
 
     If there is a `variation`, then the test includes what was drawn for its seed (`definition.variation`).
     `explore` is the request of `--nemesis explore`. The main phase ends early after `max_operations`.
@@ -126,6 +127,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     explore: Exploration | UnsetType = UNSET
     max_operations: Count | UnsetType = UNSET
     consistency: WeakConsistency | UnsetType = UNSET
+    lease_margin_s: Seconds | UnsetType = UNSET
     client_reports_leader: bool | UnsetType = UNSET
     behaviour_revision: Revision | UnsetType = msgspec.field(default=UNSET, name="revision")
     check_limit_s: float = 120.0
@@ -371,6 +373,8 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         workload.versions = system.versions
         if self.consistency:
             workload.consistency = self.consistency
+        if isinstance(workload, HasLeases) and self.lease_margin_s is not UNSET:
+            workload.lease_margin_s = self.lease_margin_s
         if workload.has_transactions:
             workload.isolation = system.isolation_with(self.settings())
         return workload

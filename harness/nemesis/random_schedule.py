@@ -54,6 +54,9 @@ _RETRY_NS = 500_000_000
 CLOSING_S: Final = 0.1
 """How long a closing fault lasts: long enough for nodes to notice it, too short for them to elect a leader."""
 
+LONG_FAULT_PERIOD: Final = 3
+"""How often a fault lasts `RecurringFault.long_s`. An odd period reaches both turns of a fault that `alternates`."""
+
 _QUIET_S = 2.0
 """No fault begins in the last seconds of a run, since clients would hardly notice it."""
 
@@ -204,6 +207,8 @@ class Cycle(Struct, frozen=True):
             )
         if isinstance(outcome, Skipped):  # try again when the fault would have ended
             return replace(self, next_ns=min(next_ns, latest_ns))
+        if self.ended_count % LONG_FAULT_PERIOD == 0:
+            next_ns = max(next_ns, context.time_ns + int(self.fault.long_s * 1e9))
         next_ns = min(next_ns, max(context.time_ns, self.deadlines.end_ns))
         until_ns = (
             min(next_ns + self.deadlines.extension_ns, self.deadlines.overtime_end_ns) if _is_unproved(event) else None

@@ -48,6 +48,8 @@ class RecurringFault(msgspec.Struct, frozen=True):
     """Whether every other injection, starting with the first, uses `Fault.follower_choices`. A short run has too few
     injections to leave this to chance.
     """
+    long_s: float = 0.0
+    """The least duration of every third injection, starting with the first."""
 
     @property
     def has_trigger(self) -> bool:

@@ -27,6 +27,7 @@ from splitbrain.harness.run.recovery.survey import survey_nodes
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.faults import list_custom_faults
+from splitbrain.harness.workloads.leases import HasLeases
 
 _RANDOM_STREAMS = ("generator", "clients", NEMESIS)
 """The names of a test's random streams. Each is seeded separately, so draws from one do not affect the others."""
@@ -79,7 +80,9 @@ def create_driver(session: Session, workers: Sequence[Worker], nemesis: Nemesis 
         handlers[NEMESIS] = nemesis.handle
     # Tests recorded without `writers` must replay unchanged: their operations began before the client was open.
     prepared: dict[Thread, Preparable] = dict(enumerate(workers)) if test.writers else {}
-    return Driver(session.environment, Interpreter(test.concurrency, streams), handlers, session.recorder, prepared)
+    create = partial(Driver, session.environment, Interpreter(test.concurrency, streams), handlers, session.recorder)
+    workload = session.workload
+    return create(prepared, workload.record_lease) if isinstance(workload, HasLeases) else create(prepared)
 
 
 # -- clients

@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from splitbrain.harness.definition.leases import choose_long_outage_s
+from splitbrain.harness.definition.profiles import HOLDING_FAULTS
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.variation import list_unexplored
 from splitbrain.harness.errors import UsageError
@@ -117,4 +119,6 @@ def select_run_faults(
         list_custom_faults(system),
     )
     alternates = system.has_leader and system.followers_may_read and len(test.nodes) > 2
-    return [replace(fault, alternates=alternates) for fault in faults], {**optional, **skipped}
+    long_s = dict.fromkeys(HOLDING_FAULTS, choose_long_outage_s(test, system) or 0.0)
+    tuned = [replace(fault, alternates=alternates, long_s=long_s.get(fault.fault.name, 0.0)) for fault in faults]
+    return tuned, {**optional, **skipped}

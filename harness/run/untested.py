@@ -16,7 +16,8 @@ from splitbrain.harness.checks.findings import add_findings, advise_on_log, repo
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.results import sum_points
 from splitbrain.harness.checks.wanted import has_wanted
-from splitbrain.harness.definition.profiles import ELECTIONS, MIX
+from splitbrain.harness.definition.leases import can_await_expiry, choose_long_outage_s, read_lease_s
+from splitbrain.harness.definition.profiles import ELECTIONS, HOLDING_FAULTS, MIX
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Effect, Gap, derive_skipped, merge_gaps, select_gaps
 from splitbrain.harness.nemesis.faults.data import REPLACED
@@ -102,6 +103,24 @@ def _list_unexercised(test: Test, system: System, clusters: Sequence[Judgement])
         gaps.append(Gap(Effect.WARN, own_profile, message, "provide what it lacks, or name the profiles to explore"))
     if substitutions := last.observations.substitutions:
         gaps.append(Gap(Effect.WARN, "context", describe_substitutions(substitutions), CONTEXT_ADVICE))
+    return gaps + _list_untested_expiries(test, system, last)
+
+
+def _list_untested_expiries(test: Test, system: System, cluster: Judgement) -> list[Gap]:
+    """Warn if the adapter's leases were too long for the run to see them end."""
+    lease_s = read_lease_s(system, test.workload)
+    if lease_s is None:
+        return []
+    gaps = []
+    if not can_await_expiry(test, lease_s):
+        message = "the final operations released the locks, so a lease that never ends would go unnoticed"
+        gaps.append(Gap(Effect.WARN, "expiry", message, f"shorten the lease, or use --recovery-timeout {lease_s:g}"))
+    has_outages = not test.is_scripted and any(row.fault in HOLDING_FAULTS for row in cluster.faults)
+    if has_outages and choose_long_outage_s(test, system) is None:
+        message = "pauses and partitions were not made to outlast the lease"
+        gaps.append(
+            Gap(Effect.WARN, "lease", message, f"shorten the lease, or raise --time-limit above {2 * lease_s:g}")
+        )
     return gaps
 
 

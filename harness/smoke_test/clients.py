@@ -12,9 +12,18 @@ from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.coverage import count_overlaps, is_timeout_error
+from splitbrain.harness.checks.coverage import count_overlaps
 from splitbrain.harness.checks.recovery import describe_failure
-from splitbrain.harness.clients.base import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer, is_mismatch
+from splitbrain.harness.clients.base import (
+    ANSWERS,
+    Definite,
+    Indefinite,
+    Mismatch,
+    Versioned,
+    is_answer,
+    is_mismatch,
+    is_timeout_error,
+)
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import find_blocking, short_repr, use_and_close_client

@@ -40,7 +40,7 @@ from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety import untrusted
-from splitbrain.harness.safety.untrusted import BadRecord, Command, Count, Integer, Word
+from splitbrain.harness.safety.untrusted import BadRecord, Command, Count, Integer, Seconds, Word
 from splitbrain.harness.safety.variables import Occurrence
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
 from splitbrain.harness.stored_runs import legacy_messages
@@ -294,6 +294,7 @@ class SavedTest(msgspec.Struct, frozen=True):
     mutant: str | None = None
     tuning: str | None = None
     consistency: WeakConsistency | None = None
+    lease_margin_s: Seconds | None = None
     hosts: str | None = None
     declare(vars(), {name: _SETTING_FIELDS[name] for name in SENSITIVE_SETTINGS})
     if TYPE_CHECKING:  # one of the declared fields
@@ -407,6 +408,12 @@ def attach_ledger(history: History, directory: Path) -> History:
     if results is None or not results.lists_wrong_clocks:
         return history
     return attach_wrong_clocks(history, list_wrong_clocks(results.excuses))
+
+
+def read_lease_margin_ns(directory: Path) -> int | None:
+    """Return the margin of leases that the run's adapter declared, if any."""
+    margin_s = read_test(directory).lease_margin_s
+    return None if margin_s is None else round(margin_s * 1e9)
 
 
 def read_isolation_level(directory: Path) -> str | None:

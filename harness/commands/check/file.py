@@ -21,7 +21,7 @@ from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions
 from splitbrain.harness.commands.check.result import FileResult, LinearizedOperation, ListedFailure, UnfinishedOperation
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import shell, short
-from splitbrain.harness.store import DEFINITION
+from splitbrain.harness.store import DEFINITION, HISTORY
 
 if TYPE_CHECKING:
     from splitbrain.harness.workloads.base import Workload
@@ -53,6 +53,9 @@ def check_path(path: Path, options: CheckOptions) -> FileResult:
 def choose_conventions(path: Path, options: CheckOptions) -> formats.Conventions:
     """Return how to read the history. Unlike a model, a workload is not tried on other readings of it."""
     conventions = options.conventions
+    is_of_run = (path / DEFINITION).exists() or (path.name == HISTORY and (path.parent / DEFINITION).exists())
+    if is_of_run and conventions.lease is not None and conventions.time_unit is None:
+        conventions = replace(conventions, time_unit="ns")
     if options.workload is None:
         return conventions
     if not (path / DEFINITION).exists():
@@ -62,10 +65,13 @@ def choose_conventions(path: Path, options: CheckOptions) -> formats.Conventions
 
 def check_as_requested(path: Path, loaded: formats.LoadedHistory, options: CheckOptions, meter: Meter) -> ModelResult:
     """Check a history with `--workload`. Without that option, say so if a guessed model replaces a custom check."""
+    _require_leases_for_options(loaded, options)
     if path.is_dir():
-        from splitbrain.harness.stored_runs.run import attach_ledger
+        from splitbrain.harness.stored_runs.run import attach_ledger, read_lease_margin_ns
 
         loaded = replace(loaded, history=attach_ledger(loaded.history, path))
+        if options.lease_margin_ns is None:
+            options = replace(options, lease_margin_ns=read_lease_margin_ns(path))
     if options.workload is not None:
         from splitbrain.harness.commands.check.workload import check_with_workload  # it imports most of the harness
 
@@ -78,6 +84,15 @@ def check_as_requested(path: Path, loaded: formats.LoadedHistory, options: Check
     except ModelError as error:
         raise UsageError(f"{hint}. Without it: {error}") from error
     return replace(outcome, hint="; ".join(filter(None, [hint, outcome.hint])))
+
+
+def _require_leases_for_options(loaded: formats.LoadedHistory, options: CheckOptions) -> None:
+    """Raise `UsageError` for an option about leases that would have no effect."""
+    source = loaded.history.source
+    if options.flags.lease_unit is not None and "lease" not in loaded.field_names:
+        raise UsageError(f"--lease-unit: no field of {source} holds lengths; name one with --field lease=NAME")
+    if options.lease_margin_ns is not None and not (loaded.lease_doubt or loaded.history.has_leases):
+        raise UsageError(f"--lease-margin: {source} has no leases; give their length as in --lease 10s")
 
 
 def _suggest_workload(directory: Path) -> str:
@@ -106,6 +121,9 @@ def check_loaded(path: Path, loaded: formats.LoadedHistory, options: CheckOption
     consistency = flags.consistency or _read_recorded_consistency(path, flags.model)
     workload = _load_recorded_workload(path, isolation, consistency) if flags.model == AUTO else None
     if workload is not None and (workload.name == "bank" or not flags.negative_balances):
+        from splitbrain.harness.commands.check.workload import apply_lease_options
+
+        apply_lease_options(workload, loaded, options)
         result = workload.check(loaded.history, meter.part(steps=options.budget.steps).budget)
         return ModelResult(workload.name, result, (), _describe_unused_options(flags, result), consistency)
     check = ModelCheck(
@@ -120,6 +138,7 @@ def check_loaded(path: Path, loaded: formats.LoadedHistory, options: CheckOption
         consistency=consistency,
         negative_balances=flags.negative_balances,
         results=options.results,
+        lease_margin_ns=options.lease_margin_ns,
     )
     return check_and_confirm(check)
 
@@ -240,6 +259,8 @@ def _classify_unfinished(outcome: ModelResult, meter: Meter) -> Iterator[Unfinis
     for result, model in outcome.parts:
         if result.isolation is not None:
             raise UsageError("--explain is not for transactions: an unfinished one took effect if any write was read")
+        if any(op.lease is not None for part in result.keys or (result,) for op in part.relevant):
+            raise UsageError("--explain is not for histories with leases; --linearization shows one legal order")
         if outcome.consistency == EVENTUAL or is_property_model(model):
             raise UsageError(f"--explain needs a linearization, which this check of a {outcome.name} lacks; omit it")
         yield from (UnfinishedOperation(str(op), fate, op.line) for op, fate in unfinished(result, model, meter))

@@ -17,6 +17,7 @@ from splitbrain.checkers import Budget, ModelError, formats, models
 from splitbrain.checkers.formats.detect import FORMATS
 from splitbrain.checkers.formats.mapping.conventions import TIME_ZONE
 from splitbrain.checkers.formats.mapping.fields import ROLES
+from splitbrain.checkers.formats.mapping.leases import LEASE_UNITS, TIME_UNITS, parse_length
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.inference.check import AUTO
 from splitbrain.checkers.inference.initial import InitialValue, parse_initial_value
@@ -98,6 +99,19 @@ class CheckFlags:
         str, Flag(help="How to compare numbers in CSV cells: numeric (1.1 equals 1.10) or text (they differ).")
     ] = AUTO
     time_zone: Annotated[str | None, Flag(help="The zone of dates that have none, such as UTC or +02:00.")] = None
+    lease: Annotated[
+        str | None,
+        Flag(help="The length of a lock's lease or a key's time to live, such as 10s, where the history has none."),
+    ] = None
+    lease_unit: Annotated[
+        str | None, Flag(help="The unit of a field such as ttl that holds the length of leases: h, m, s, ms, us or ns.")
+    ] = None
+    lease_margin: Annotated[
+        str | None, Flag(help="How much earlier a lease may end, such as 1s; default: 2% of its length.")
+    ] = None
+    time_unit: Annotated[
+        str | None, Flag(help="The unit of times that are plain numbers: s, ms, us or ns. Only leases need it.")
+    ] = None
     mapping: Annotated[
         Path | None,
         Flag(help="A TOML or JSON file that holds options for reading your log, such as --field and --rename."),
@@ -159,6 +173,7 @@ class CheckOptions(Struct, frozen=True):
     limits: FileLimits
     workload: str | None = None
     system: str | None = None
+    lease_margin_ns: int | None = None
 
 
 def parse_flags(flags: CheckFlags) -> CheckOptions:
@@ -186,9 +201,18 @@ def parse_flags(flags: CheckFlags) -> CheckOptions:
             raise UsageError(f"--result {f}={meaning}: expected one of the meanings {', '.join(MEANINGS)}")
     limits = _parse_limits(flags)
     budget = Budget(seconds=flags.time_limit, bytes=flags.memory_limit)
-    return CheckOptions(
-        flags, _parse_conventions(flags), parse_initial_value(flags.init, limits), results, budget, limits
-    )
+    conventions = _parse_conventions(flags)
+    initial = parse_initial_value(flags.init, limits)
+    margin_ns = _parse_length("--lease-margin", flags.lease_margin)
+    return CheckOptions(flags, conventions, initial, results, budget, limits, lease_margin_ns=margin_ns)
+
+
+def _parse_length(option: str, text: str | None) -> int | None:
+    """Return the length in nanoseconds, if the option is given. Raises `UsageError`."""
+    length_ns = None if text is None else parse_length(text)
+    if text is not None and length_ns is None:
+        raise UsageError(f"{option} {text}: expected a length with a unit, such as 10s or 500ms")
+    return length_ns
 
 
 def _merge_mapping(flags: CheckFlags, path: Path) -> CheckFlags:
@@ -220,6 +244,7 @@ def _parse_conventions(flags: CheckFlags) -> formats.Conventions:
     """Return the options that say how to read files. Raises UsageError."""
     if flags.time_zone is not None and not re.fullmatch(TIME_ZONE, flags.time_zone):
         raise UsageError(f"--time-zone {flags.time_zone}: expected UTC, or an offset such as +02:00")
+    _parse_length("--lease", flags.lease)
     return formats.Conventions(
         form=require_choice("--format", flags.form, "auto", *FORMATS),
         failed_cas=require_choice("--failed-cas", flags.failed_cas, "auto", "observe", "ignore"),
@@ -234,6 +259,9 @@ def _parse_conventions(flags: CheckFlags) -> formats.Conventions:
         empty=flags.empty,
         numbers=require_choice("--numbers", flags.numbers, "auto", "numeric", "text"),
         time_zone=flags.time_zone or "",
+        lease=flags.lease,
+        lease_unit=None if flags.lease_unit is None else require_choice("--lease-unit", flags.lease_unit, *LEASE_UNITS),
+        time_unit=None if flags.time_unit is None else require_choice("--time-unit", flags.time_unit, *TIME_UNITS),
     )
 
 
@@ -308,6 +336,10 @@ class MappingFile(msgspec.Struct, forbid_unknown_fields=True, rename="kebab"):
     empty: str | int | float | bool | None = None
     numbers: str | None = None
     time_zone: str | None = None
+    lease: str | None = None
+    lease_unit: str | None = None
+    lease_margin: str | None = None
+    time_unit: str | None = None
     form: str | None = msgspec.field(name="format", default=None)
     failed_cas: str | None = None
     nil_read: str | None = None

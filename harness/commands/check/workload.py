@@ -10,6 +10,7 @@ from splitbrain.checkers import Budget, ModelError, Result, Verdict
 from splitbrain.checkers.formats import LoadedHistory
 from splitbrain.checkers.inference.ambiguity import NONE_COMPLETED
 from splitbrain.checkers.inference.check import ModelResult
+from splitbrain.checkers.inference.leases import describe_doubt
 from splitbrain.checkers.models.properties import EVENTUAL, LINEARIZABLE, RELAXATIONS
 from splitbrain.harness.checks.history import require_result
 from splitbrain.harness.checks.outcome import crashed_check
@@ -24,6 +25,7 @@ from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import format_error_location
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload
+from splitbrain.harness.workloads.leases import HasLeases
 
 
 def check_with_workload(
@@ -40,6 +42,7 @@ def check_with_workload(
         cls = WORKLOADS.find(name)
         try:
             workload = _build_workload(name, path, options)
+            apply_lease_options(workload, loaded, options)
             result = require_result(workload.check(history, budget))
         except (UsageError, ModelError):
             raise
@@ -54,6 +57,18 @@ def check_with_workload(
     if options.flags.graph and result.verdict is Verdict.INVALID and not (result.violation or result.anomaly):
         hint = "--graph has nothing to draw, since this check gives no counterexample"
     return ModelResult(cls.name, result, (), hint, workload.consistency)
+
+
+def apply_lease_options(workload: Workload, loaded: LoadedHistory, options: CheckOptions) -> None:
+    """Give the workload the margin. Raises `UsageError` for unclear leases, since it is tried on no other reading."""
+    if not isinstance(workload, HasLeases):
+        if options.flags.lease is not None or options.flags.lease_margin is not None:
+            raise UsageError(f"the workload {workload.name} has no leases; omit the options for them, or use --model")
+        return
+    if loaded.lease_doubt is not None:
+        raise UsageError(describe_doubt(loaded))
+    if options.lease_margin_ns is not None:
+        workload.lease_margin_s = options.lease_margin_ns / 1e9
 
 
 def _build_workload(name: str, path: Path, options: CheckOptions) -> Workload:

@@ -48,7 +48,10 @@ _DATA_TYPES = {
     "at-least-once-queue": "A queue delivers each acknowledged element at least once, in any order, and invents none.",
     "counter": f"A counter includes each acknowledged increment exactly once. {_LINEARIZABLE}",
     "unique-ids": "No identifier is handed out twice.",
-    "lock": "A lock has at most one holder at a time. If it hands out fencing tokens, each is higher than the last.",
+    "lock": (
+        "A lock has at most one holder at a time, and a lease does not end early. If the lock hands out fencing "
+        "tokens, each is higher than the last."
+    ),
     "bank": "Transfers only move money between accounts, so every read of all balances shows the same total.",
     "log": "A log keeps each acknowledged record at one offset, and all readers get all records in that order.",
     "watch": f"{_FEED} {_SCAN}",

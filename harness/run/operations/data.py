@@ -8,6 +8,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.exercised import DELETES, SIZES, report_omission
 from splitbrain.harness.clients.deletes import DELETE_OPERATIONS
 from splitbrain.harness.clients.padding import Padding
+from splitbrain.harness.definition.leases import can_await_expiry, read_lease_s
 from splitbrain.harness.definition.revisions import find_first_revision
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
@@ -17,6 +18,7 @@ from splitbrain.harness.systems.support import find_max_keys, find_max_value_byt
 from splitbrain.harness.workloads.bank import Bank
 from splitbrain.harness.workloads.base import Workload
 from splitbrain.harness.workloads.deletion import Deleting
+from splitbrain.harness.workloads.leases import HasLeases
 from splitbrain.harness.workloads.register import Register
 
 
@@ -25,6 +27,8 @@ def create_workload(test: Test, system: System) -> Workload:
     workload = test.new_workload()
     if isinstance(workload, Bank) and test.behaviour.limits_keys:
         _limit_accounts(workload, find_max_keys(system))
+    if isinstance(workload, HasLeases):
+        _declare_leases(workload, test, system)
     if not (workload.varies_data and test.behaviour.varies_data):
         return workload
     if isinstance(workload, Deleting):
@@ -33,6 +37,14 @@ def create_workload(test: Test, system: System) -> Workload:
     if isinstance(workload, Register) and max_bytes is not None:
         workload.stored_padding = Padding(max_bytes)
     return workload
+
+
+def _declare_leases(workload: HasLeases, test: Test, system: System) -> None:
+    workload.lease_s = read_lease_s(system, test.workload)
+    if workload.lease_s is not None:
+        workload.awaits_expiry = can_await_expiry(test, workload.lease_s)
+    elif system.lease_margin_s is not None:
+        raise UsageError(f"--system {system.name}: lease_margin_s has no effect without lease_s; declare that too")
 
 
 def _limit_accounts(bank: Bank, max_keys: int | None) -> None:

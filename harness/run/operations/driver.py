@@ -59,7 +59,10 @@ class Driver:
         handlers: Mapping[Thread, Handler],
         recorder: HistoryFile,
         workers: Mapping[Thread, Preparable] | None = None,
+        annotate: Callable[[Event], Event] = lambda invocation: invocation,
     ) -> None:
+        """`annotate` returns an invocation as it is to be recorded."""
+        self._annotate = annotate
         self._runtime = runtime
         self._interpreter = interpreter
         self._handlers = handlers
@@ -137,7 +140,7 @@ class Driver:
         """Prepare the operation's thread, execute the operation, record both of its events, and return the second."""
         thread = self._interpreter.thread_of(planned)
         await self._prepare(thread, planned)
-        invocation = replace(planned, time=self._runtime.now_ns())
+        invocation = replace(self._annotate(planned), time=self._runtime.now_ns())
         record = self._recorder.record if thread != NEMESIS else lambda event: None
         record(invocation)
         completion = await self._handle(thread, invocation)
@@ -193,7 +196,7 @@ class Driver:
 
     def _buffer_invocation(self, planned: Event) -> Event:
         """Return the invocation with the current time. That of a client is also added to the next write."""
-        invocation = replace(planned, time=self._runtime.now_ns())
+        invocation = replace(self._annotate(planned), time=self._runtime.now_ns())
         if planned.process != NEMESIS:
             self._recorder.buffer(invocation)
         return invocation

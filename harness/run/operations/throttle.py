@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 from splitbrain.checkers.history import Event, Process
-from splitbrain.harness.checks.coverage import is_timeout_error
+from splitbrain.harness.clients.base import is_timeout_error
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator.interpreter import Completion

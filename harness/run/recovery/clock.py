@@ -15,6 +15,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nodes.runtime import Runtime
 from splitbrain.harness.run.recovery.subject import Subject
+from splitbrain.harness.workloads.leases import find_awaited_lease_s
 
 ONE_ATTEMPT = 0
 """A deadline that has passed already, so that operations are tried once and not retried."""
@@ -55,8 +56,8 @@ class RecoveryClock:
     def __init__(self, subject: Subject, needs_whole_timeout: bool = True) -> None:
         self._subject = subject
         self._runtime = subject.cluster.environment
-        self.timeout_s = subject.test.recovery_limit_s
-        """The whole recovery timeout, which each timer gets."""
+        self.timeout_s = subject.test.recovery_limit_s + find_awaited_lease_s(subject.workload)
+        """The whole recovery timeout, which each timer gets. A lock may be held for one more lease after recovery."""
         self.limit_s = self.timeout_s if needs_whole_timeout else min(self.timeout_s, _SHORT_LIMIT_S)
         """How long the cluster may take to become healthy and serve every key. This may be less than the timeout."""
         self.convergence_s = subject.cluster.system.convergence_s

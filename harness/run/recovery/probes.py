@@ -12,7 +12,7 @@ from itertools import chain, count, filterfalse, islice, repeat
 from typing import NamedTuple
 
 from splitbrain.checkers.history import Event, Key
-from splitbrain.harness.checks.coverage import is_timeout_error
+from splitbrain.harness.clients.base import is_timeout_error
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
 from splitbrain.harness.run.recovery.evidence import Refusal

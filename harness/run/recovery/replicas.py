@@ -13,8 +13,8 @@ from itertools import chain
 
 from splitbrain.checkers.history import Key
 from splitbrain.checkers.history.display import format_value, format_values
-from splitbrain.harness.checks.coverage import is_timeout_error
 from splitbrain.harness.checks.findings import Findings
+from splitbrain.harness.clients.base import is_timeout_error
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.attempts import Attempt
 from splitbrain.harness.run.recovery.evidence import Refusal, name_key

@@ -18,6 +18,7 @@ from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import KILLED, SHUT_DOWN, UPGRADED
 from splitbrain.harness.definition import profiles
+from splitbrain.harness.definition.leases import choose_long_outage_s
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.environments.base import Capability
@@ -31,7 +32,8 @@ from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.player import Played, Script
-from splitbrain.harness.nemesis.scenario import Scenario, Step, Wait, WaitForUpdate, parse_scenario
+from splitbrain.harness.nemesis.random_schedule import LONG_FAULT_PERIOD
+from splitbrain.harness.nemesis.scenario import Scenario, Step, Stop, Wait, WaitForUpdate, parse_scenario
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.rounds.conditions import EpisodeConditions
@@ -82,6 +84,8 @@ class ExploredScripts:
         self._has_failed_round = False
         self._elapsed_s = 0.0
         self._restart_s: float | None = None
+        self._long_outage_s = choose_long_outage_s(test, system)
+        self._outage_count = 0
 
     async def find_obstacle(self, cluster: Cluster, faults: Sequence[RecurringFault]) -> str | None:
         if not self._sweeps_pairs and (reason := self._points.find_reason_to_give_up()):
@@ -147,8 +151,18 @@ class ExploredScripts:
             steps = add_condition(script.steps, condition, self._situation, episodes.random)
             script = Script(steps, condition=condition.name)
         if aim is None:
-            return script
+            return replace(script, steps=self._outlast_lease(script.steps))
         return replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts)
+
+    def _outlast_lease(self, steps: Sequence[Step]) -> Sequence[Step]:
+        """Return the steps. In some episodes, the first pause or partition lasts until leases have ended."""
+        ends_of_outages = [Stop(fault) for fault in profiles.HOLDING_FAULTS]
+        stop = next((index for index, step in enumerate(steps) if step in ends_of_outages), None)
+        if self._long_outage_s is None or stop is None:
+            return steps
+        is_due = self._outage_count % LONG_FAULT_PERIOD == 0
+        self._outage_count += 1
+        return [*steps[:stop], Wait(self._long_outage_s), *steps[stop:]] if is_due else steps
 
     def _choose_condition(self, steps: Sequence[Step], aim: Aim | None, is_first: bool) -> Condition | None:
         """Return the condition of an episode, if any. A retry has only the condition under which its point failed."""
