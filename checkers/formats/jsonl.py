@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.formats.batches import Batch
 from splitbrain.checkers.formats.files import count_lines, open_binary
 from splitbrain.checkers.formats.json import decode_object
-from splitbrain.checkers.formats.mapping.fields import MAX_IGNORED_FIELDS, NATIVE_FIELDS, FieldMapper
+from splitbrain.checkers.formats.mapping.fields import MAX_IGNORED_FIELDS, NATIVE_FIELDS, NATIVE_LEASE, FieldMapper
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits, raise_recursion_limit, too_deep_message
@@ -226,5 +226,7 @@ def _define_line_type(fields: FieldMapper, has_dates: bool) -> type[Line]:
     ]
     is_strict = len(fields.seen) < MAX_IGNORED_FIELDS
     raw = [("value", msgspec.Raw, None)] if fields.raw_values and "value" not in renamed else []
-    all_fields: Any = [*renamed_fields, *unmapped_fields, *raw]
+    # The mapper must see the first lease, because that field tells it the unit of the times.
+    unseen = [] if NATIVE_LEASE in fields.seen else [(NATIVE_LEASE, UnsetType, UNSET)]
+    all_fields: Any = [*renamed_fields, *unmapped_fields, *raw, *unseen]
     return msgspec.defstruct("Line", all_fields, bases=(Line,), kw_only=True, forbid_unknown_fields=is_strict)  # type: ignore[return-value]

@@ -26,7 +26,18 @@ from splitbrain.checkers.models.register import cas_argument
 
 _ANY_UPDATE: Final = object()
 """The need of an operation for which any update may make a difference."""
-_UNOBSERVED: Final = "\0a value that no operation observes"
+
+
+class _Unobserved(str):
+    """A value that no operation observes. It is a string so that `append` can extend it."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return "some other value"
+
+
+_UNOBSERVED: Final = _Unobserved("\0unobserved")
 
 
 class Key:

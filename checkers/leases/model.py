@@ -105,8 +105,14 @@ class Possibility(NamedTuple):
     state: Leased
     now: float = -inf
 
+
+class Possibilities(NamedTuple):
+    """The state of the `Model`. A counterexample shows only its values."""
+
+    members: frozenset[Possibility]
+
     def __repr__(self) -> str:
-        return format_value(self.state.value)
+        return " or ".join(sorted({format_value(member.state.value) for member in self.members}))
 
 
 class Specification(NamedTuple):
@@ -146,15 +152,15 @@ class Specification(NamedTuple):
     def build_model(self, start_values: Iterable[State]) -> Model:
         """Return a model whose state is the set of all possibilities, beginning with any of these values."""
 
-        def step(possibilities: frozenset[Possibility], op: Operation) -> State | Illegal:
+        def step(possibilities: Possibilities, op: Operation) -> State | Illegal:
             earliest: dict[Leased, float] = {}
-            for before in possibilities:
+            for before in possibilities.members:
                 for state, now in self._follow(before, op):
                     earliest[state] = min(now, earliest.get(state, inf))
-            return frozenset(map(Possibility._make, earliest.items())) or ILLEGAL
+            return Possibilities(frozenset(map(Possibility._make, earliest.items()))) if earliest else ILLEGAL
 
         Hooks(reads_times=True).attach_to(step)
-        initial = frozenset(Possibility(self.start(value)) for value in start_values)
+        initial = Possibilities(frozenset(Possibility(self.start(value)) for value in start_values))
         return Model(self.datatype.name, initial, step, observes=lambda _: True)
 
     def _follow(self, before: Possibility, op: Operation) -> Iterator[Possibility]:

@@ -36,7 +36,7 @@ _SWITCH = r"(?i)true|false|none|null|(?:en|dis)abled?|required?|optional|trust|s
 COMMON_WORDS = frozenset(
     {"admin", "root", "user", "guest", "test", "example", "default", "pass", "password", "secret", "token"}
     | {"data", "node", "server", "client", "cluster", "replica", "read", "write", "localhost", "splitbrain"}
-    | {"postgres", "mysql", "redis", "docker", "local", "store"}
+    | {"postgres", "mysql", "redis", "docker", "local", "store", "acquire", "release", "renew"}
 )
 """Customary stand-ins for a password, which reports and commands also have in their usual sense."""
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import ModelError, Result, Verdict, formats
 from splitbrain.checkers.api import interleave_witnesses
 from splitbrain.checkers.budget import BudgetExceededError, Meter
+from splitbrain.checkers.formats.mapping.leases import parse_length
 from splitbrain.checkers.history.values import to_json_value
 from splitbrain.checkers.inference.ambiguity import check_and_confirm, warn_of_missing_updates
 from splitbrain.checkers.inference.check import AUTO, ModelCheck, ModelResult
@@ -93,6 +94,12 @@ def _require_leases_for_options(loaded: formats.LoadedHistory, options: CheckOpt
         raise UsageError(f"--lease-unit: no field of {source} holds lengths; name one with --field lease=NAME")
     if options.lease_margin_ns is not None and not (loaded.lease_doubt or loaded.history.has_leases):
         raise UsageError(f"--lease-margin: {source} has no leases; give their length as in --lease 10s")
+    length, field = loaded.conventions.lease, loaded.field_names.get("lease")
+    if length is None or field is None or loaded.lease_doubt is not None:
+        return
+    if parse_length(length) not in (op.lease for op in loaded.history):
+        advice = f"omit the option, or replace the recorded lengths with --ignore {shell(field)}"
+        raise UsageError(f"--lease: {source} has the length of every lease already; {advice}")
 
 
 def _suggest_workload(directory: Path) -> str:
