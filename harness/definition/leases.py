@@ -8,8 +8,10 @@ from msgspec import UNSET, UnsetType
 
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nodes.timeouts import require_seconds
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.faults import list_custom_faults, may_skew_clocks
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.leases import HasLeases
 
@@ -48,6 +50,11 @@ def read_lease_margin_s(system: type[System], workload: str) -> float | UnsetTyp
 def can_await_expiry(test: Test, lease_s: float) -> bool:
     """Return whether recovery waits for the leases to end. A long lease would hold up every round."""
     return lease_s <= test.recovery_limit_s
+
+
+def list_clock_faults(system: System) -> set[str]:
+    """Return the names of the faults after which a lease may last for any time, since a wrong clock has stamped it."""
+    return {ClockFault.name, *(name for name, fault in list_custom_faults(system).items() if may_skew_clocks(fault))}
 
 
 def choose_long_outage_s(test: Test, system: System | type[System]) -> float | None:

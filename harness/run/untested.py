@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import inf
 
 from splitbrain.harness.checks.exercised import (
     ACTIONS,
@@ -16,7 +17,7 @@ from splitbrain.harness.checks.findings import add_findings, advise_on_log, repo
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.results import sum_points
 from splitbrain.harness.checks.wanted import has_wanted
-from splitbrain.harness.definition.leases import can_await_expiry, choose_long_outage_s, read_lease_s
+from splitbrain.harness.definition.leases import can_await_expiry, choose_long_outage_s, list_clock_faults, read_lease_s
 from splitbrain.harness.definition.profiles import ELECTIONS, HOLDING_FAULTS, MIX
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Effect, Gap, derive_skipped, merge_gaps, select_gaps
@@ -107,14 +108,17 @@ def _list_unexercised(test: Test, system: System, clusters: Sequence[Judgement])
 
 
 def _list_untested_expiries(test: Test, system: System, cluster: Judgement) -> list[Gap]:
-    """Warn if the adapter's leases were too long for the run to see them end."""
+    """Warn if the run could not see the adapter's leases end."""
     lease_s = read_lease_s(system, test.workload)
     if lease_s is None:
         return []
     gaps = []
+    released = "the final operations released the locks, so a lease that never ends would go unnoticed"
+    first_round_end = next((played.end for played in cluster.observations.rounds), inf)
     if not can_await_expiry(test, lease_s):
-        message = "the final operations released the locks, so a lease that never ends would go unnoticed"
-        gaps.append(Gap(Effect.WARN, "expiry", message, f"shorten the lease, or use --recovery-timeout {lease_s:g}"))
+        gaps.append(Gap(Effect.WARN, "expiry", released, f"shorten the lease, or use --recovery-timeout {lease_s:g}"))
+    elif any(row.fault in list_clock_faults(system) and row.begin < first_round_end for row in cluster.faults):
+        gaps.append(Gap(Effect.WARN, "expiry", f"after a clock fault, {released}", "also run without clock faults"))
     has_outages = not test.is_scripted and any(row.fault in HOLDING_FAULTS for row in cluster.faults)
     if has_outages and choose_long_outage_s(test, system) is None:
         message = "pauses and partitions were not made to outlast the lease"

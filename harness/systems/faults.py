@@ -47,8 +47,8 @@ class Fault:
     may_crash: bool = False
     """Whether a target node may crash, or refuse to start, while the fault is active. It is started afterwards."""
     may_skew_clocks: bool | None = None
-    """Whether the fault may make clocks wrong. Under eventual consistency, any delete may lose from then on. By
-    default, this is true if the name contains `clock`, `skew`, `bump` or `strobe`.
+    """Whether the fault may make clocks wrong. From then on, any lease may end early, and under eventual
+    consistency any delete may lose. By default, this is true if the name contains `clock`, `skew`, `bump` or `strobe`.
     """
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {}
     """Like the adapter's, but only for the profile `points-actions`: settings that divide the work into many steps."""

@@ -31,6 +31,8 @@ class HasLeases:
     """Set by the harness; see `System.lease_margin_s`."""
     awaits_expiry: bool = False
     """Set by the harness: whether the final operations wait for leases to end, instead of releasing the locks."""
+    skewing_operations: frozenset[str] = frozenset()
+    """Set by the harness: the operations of the nemesis that may make a clock wrong."""
 
     def record_lease(self, invocation: Event) -> Event:
         """Return the invocation with the length of its lease, so that the history can be checked by itself."""

@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from splitbrain.checkers import check, models
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History, Key, Process
-from splitbrain.checkers.history.clocks import is_named_like_clock_fault
 from splitbrain.checkers.history.leases import RENEW
 from splitbrain.checkers.result import Result
 from splitbrain.harness.clients.base import Client, HasOptionalMethods, Indefinite, is_answer
@@ -125,7 +124,7 @@ class Lock(ObjectWorkload, Auditable, HasLeases):
         acquisitions = [Template("acquire", key, successor) for key, successor in successors.items()]
         steps = [own_releases, acquisitions]
         # A lease that was stamped by a wrong clock may last for any time.
-        has_clock_fault = any(is_named_like_clock_fault(event.f) for event in pace.events if event.process == NEMESIS)
+        has_clock_fault = any(event.f in self.skewing_operations for event in pace.events)
         if has_clock_fault or not self.awaits_expiry:
             others = [release for release in releases if release.value != successors[release.key]]
             held = {release.key for release in others}

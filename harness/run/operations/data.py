@@ -8,11 +8,12 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.exercised import DELETES, SIZES, report_omission
 from splitbrain.harness.clients.deletes import DELETE_OPERATIONS
 from splitbrain.harness.clients.padding import Padding
-from splitbrain.harness.definition.leases import can_await_expiry, read_lease_s
+from splitbrain.harness.definition.leases import can_await_expiry, list_clock_faults, read_lease_s
 from splitbrain.harness.definition.revisions import find_first_revision
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.gaps import Effect, Gap
+from splitbrain.harness.nemesis.history import start_operation
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.support import find_max_keys, find_max_value_bytes
 from splitbrain.harness.workloads.bank import Bank
@@ -43,6 +44,7 @@ def _declare_leases(workload: HasLeases, test: Test, system: System) -> None:
     workload.lease_s = read_lease_s(system, test.workload)
     if workload.lease_s is not None:
         workload.awaits_expiry = can_await_expiry(test, workload.lease_s)
+        workload.skewing_operations = frozenset(map(start_operation, list_clock_faults(system)))
     elif system.lease_margin_s is not None:
         raise UsageError(f"--system {system.name}: lease_margin_s has no effect without lease_s; declare that too")
 
