@@ -23,7 +23,7 @@ LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-versio
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 
 .DEFAULT_GOAL := help
-.PHONY: help setup test-setup demo test test-integration test-release test-nightly test-changed test-all lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-deletes fuzz-watches fuzz-kernels lock wheel clean
+.PHONY: help setup test-setup demo test test-integration test-release test-nightly test-changed test-all lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-deletes fuzz-watches fuzz-leases fuzz-kernels lock wheel clean
 
 help: ## list the targets
 	@echo "make TARGET, where TARGET is one of"
@@ -93,6 +93,9 @@ fuzz-deletes: setup ## compare verdicts on registers and sets with deletes with 
 
 fuzz-watches: setup ## compare verdicts on watches and scans with brute force
 	PYTHONPATH=tests $(VENV)/bin/python -m support.watch_oracle $(FUZZ_ARGS)
+
+fuzz-leases: setup ## compare verdicts on locks and keys with leases with brute force
+	PYTHONPATH=tests $(VENV)/bin/python -m support.lease_oracle $(FUZZ_ARGS)
 
 fuzz-kernels: test-setup ## compare the compiled kernels with the same kernels as plain Python
 	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_kernels $(FUZZ_ARGS)

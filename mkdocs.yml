@@ -49,6 +49,7 @@ nav:
       - Test with deletes and large values: data.md
       - How a run notices damage: audits.md
       - Test watches and range reads: watches.md
+      - Test locks with leases: leases.md
       - Inject faults: faults.md
       - Stop, wipe and replace nodes: nodes.md
       - Cut power and skew clocks: disks-and-clocks.md
