@@ -8,7 +8,7 @@ nothing about transactions, since Kafka interleaves them.
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
-from itertools import accumulate, groupby
+from itertools import accumulate, groupby, pairwise
 from operator import attrgetter
 
 from splitbrain.checkers.budget import interruptible
@@ -284,20 +284,28 @@ class _LogCheck:
         if not unplaced:
             return None
         neighbours = _Neighbours(self._committed, self._offsets)
-        known = sorted(self._records)
+        crossings = self._find_crossed_gaps()
+        gaps = [low for low, high in pairwise(sorted(self._records)) if high > low + 1 and low not in crossings]
         for append in interruptible(unplaced):
             low, high = neighbours.find(append)
-            if low is None or high is None or low >= high:
+            if low is None or high is None or low >= high or bisect_left(gaps, low) < bisect_left(gaps, high):
                 continue
-            if bisect_left(known, high) - bisect_left(known, low) == high - low:
-                (before, low_source), (after, high_source) = self._records[low], self._records[high]
-                order = f"after {_describe(low, before)} and before {_describe(high, after)}"
-                clause = (
-                    f"appended {format_value(append.value)} {order}, but no offset between them has it: a lost write"
-                )
-                others = self._appends[before], self._appends[after], low_source, high_source
-                return self._report(AnomalyName.LOST_WRITE, append, clause, *others)
+            (before, low_source), (after, high_source) = self._records[low], self._records[high]
+            order = f"after {_describe(low, before)} and before {_describe(high, after)}"
+            clause = f"appended {format_value(append.value)} {order}, but no offset between them has it: a lost write"
+            polls = (poll for offset, poll in crossings.items() if low <= offset < high)
+            others = self._appends[before], self._appends[after], low_source, high_source, *polls
+            return self._report(AnomalyName.LOST_WRITE, append, clause, *others)
         return None
+
+    def _find_crossed_gaps(self) -> dict[int, Poll]:
+        """Return a poll that shows a gap in the offsets to be empty, by the offset before the gap."""
+        return {
+            low: poll
+            for poll in interruptible(self._log.polls)
+            for (low, _), (high, _) in pairwise(poll.records)
+            if high > low + 1
+        }
 
     def _report(self, anomaly: AnomalyName, source: _Source, clause: str, *others: _Source) -> Contradiction:
         steps = (source, *others)

@@ -214,3 +214,18 @@ def test_a_long_file_keeps_what_timed_out_transactions_reported(tmp_path):
     rows = [row for offset in range(600) for row in (send(0, offset, offset), poll(1, (offset, offset)))]
     path = write_turns(tmp_path / "history.jsonl", *rows, send(2, "a", 1, "info", key="x"), poll(1, A, key="x"))
     assert check(formats.read(path), "log").violation.anomaly == "duplicated element"
+
+
+@pytest.mark.parametrize(
+    ("offset_of_last", "kind", "verdict"), [(1, "ok", "invalid"), (2, "ok", "invalid"), (1, "info", "valid")]
+)
+def test_a_record_without_an_offset_is_lost_if_its_neighbours_leave_no_room(offset_of_last, kind, verdict):
+    sent = [send(0, "a", None), send(1, "b", None, kind), send(2, "c", None)]
+    result = check(turns(*sent, poll(3, A, (offset_of_last, "c"))), "log")
+    assert result.verdict == verdict
+    assert verdict == "valid" or result.violation.anomaly == "lost write"
+
+
+def test_a_record_without_an_offset_may_follow_a_concurrent_record():
+    events = turns(send(0, "a", None)) + at_once(send(1, "b", None), send(2, "c", None)) + turns(poll(3, A, (1, "c")))
+    assert check(events, "log").verdict == "unknown"
