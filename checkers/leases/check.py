@@ -18,7 +18,7 @@ from splitbrain.checkers.leases import LOCK_MODELS, keys, locks
 from splitbrain.checkers.leases.counterexample import Counterexample, find_conflict, find_stretch
 from splitbrain.checkers.leases.deadlines import Deadlines, has_timed_lease, suspect_clock
 from splitbrain.checkers.leases.model import Specification
-from splitbrain.checkers.leases.search import search
+from splitbrain.checkers.leases.search import Witness, search
 from splitbrain.checkers.linearizability import wing_gong
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import WING_GONG, is_automatic, is_reference
@@ -118,7 +118,7 @@ class LeaseCheck(NamedTuple):
             relevant=specification.datatype.operations,
         )
 
-    def _prove(self, specification: Specification, span: TimeSpan) -> Sequence[Operation] | Counterexample:
+    def _prove(self, specification: Specification, span: TimeSpan) -> Witness | Counterexample:
         """Return a witness or a counterexample, neither of which is verified yet. Raises BudgetExceededError."""
         operations = specification.datatype.operations
         start_values = [specification.datatype.initial]
@@ -127,7 +127,7 @@ class LeaseCheck(NamedTuple):
             if decision.answer is Answer.OUT_OF_BUDGET:
                 raise BudgetExceededError(self.meter.exhausted)
             if decision.answer is Answer.LINEARIZABLE:
-                return [operations[index] for index in decision.order]
+                return Witness([operations[index] for index in decision.order])
             # It does not say where it got stuck, which the choice of a counterexample needs to know.
 
         refute = partial(find_conflict, operations, specification=specification, span=span)
@@ -137,14 +137,15 @@ class LeaseCheck(NamedTuple):
         assert blocked is not None, "an outcome has one of the two"
         return refute(blocked) or find_stretch(operations, blocked, specification, self.meter.part())
 
-    def _replay(self, witness: Sequence[Operation], specification: Specification) -> Sequence[Operation]:
-        """Return the witness, once it is verified. Raises BudgetExceededError."""
+    def _replay(self, witness: Witness, specification: Specification) -> Sequence[Operation]:
+        """Return the order of the witness, once it is verified. Raises BudgetExceededError."""
         datatype = specification.datatype
-        error = replay(witness, datatype.operations, specification.build_model([datatype.initial]), self.meter.part())
+        model = specification.build_model([datatype.initial], witness.expiries)
+        error = replay(witness.order, datatype.operations, model, self.meter.part())
         if error is REPLAY_OUT_OF_BUDGET:
             raise BudgetExceededError(f"the search found a linearization, but {error}")
         assert error is None, f"the witness is a linearization: {error}"
-        return witness
+        return witness.order
 
     def _confirm(
         self, example: Counterexample, history: History, specification: Specification, span: TimeSpan

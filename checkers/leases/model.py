@@ -149,13 +149,17 @@ class Specification(NamedTuple):
             deadline = min(deadline, state.deadline)
         return Leased(value, deadline, length)
 
-    def build_model(self, start_values: Iterable[State]) -> Model:
-        """Return a model whose state is the set of all possibilities, beginning with any of these values."""
+    def build_model(self, start_values: Iterable[State], expiries: Collection[int] | None = None) -> Model:
+        """Return a model whose state is the set of all possibilities, beginning with any of these values.
+
+        With `expiries`, leases expire just before the operations with these call ranks, and nowhere else. The model
+        then accepts fewer orders, but its state cannot grow.
+        """
 
         def step(possibilities: Possibilities, op: Operation) -> State | Illegal:
             earliest: dict[Leased, float] = {}
             for before in possibilities.members:
-                for state, now in self._follow(before, op):
+                for state, now in self._follow(before, op, expiries):
                     earliest[state] = min(now, earliest.get(state, inf))
             return Possibilities(frozenset(map(Possibility._make, earliest.items()))) if earliest else ILLEGAL
 
@@ -163,11 +167,11 @@ class Specification(NamedTuple):
         initial = Possibilities(frozenset(Possibility(self.start(value)) for value in start_values))
         return Model(self.datatype.name, initial, step, observes=lambda _: True)
 
-    def _follow(self, before: Possibility, op: Operation) -> Iterator[Possibility]:
+    def _follow(self, before: Possibility, op: Operation, expiries: Collection[int] | None) -> Iterator[Possibility]:
         """Yield the outcomes of the operation with and without an expiry just before it."""
         state, now = before
-        candidates = [before]
-        if state.deadline < inf:
+        candidates = [before] if expiries is None or op.call_rank not in expiries else []
+        if state.deadline < inf and (expiries is None or op.call_rank in expiries):
             candidates.append(Possibility(self.expire(state), max(now, state.deadline)))
         for state, now in candidates:
             if now <= latest_moment(op) and (after := self.step(state, op)) is not None:

@@ -16,7 +16,7 @@ from bisect import bisect_left, insort
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 from functools import cache
-from itertools import accumulate
+from itertools import accumulate, pairwise
 from math import inf
 from typing import NamedTuple
 
@@ -30,13 +30,20 @@ _PATIENCE_STEPS = 5_000
 """After this many steps without progress, the search is stuck. That is usually at a violation."""
 
 
+class Witness(NamedTuple):
+    """A legal `order`. `expiries` has the call ranks of the operations that follow an expiry, if those are known."""
+
+    order: Sequence[Operation]
+    expiries: Collection[int] | None = None
+
+
 class Outcome(NamedTuple):
     """A `witness`, or else the operation that is `blocked`: no order of the operations gets past its return.
 
     `tried` has the call ranks of the indeterminate operations that the search has had any use for.
     """
 
-    witness: Sequence[Operation] | None = None
+    witness: Witness | None = None
     blocked: Operation | None = None
     tried: Collection[int] = ()
 
@@ -125,7 +132,7 @@ class _Search:
                 continue
             path.append(config)
             if not config.open:
-                return Outcome(witness=[config.last for config in path if config.last is not None])
+                return Outcome(witness=_read_witness(path))
             if config.open[0] > furthest:
                 furthest = config.open[0]
                 stuck_step = self._meter.steps + _PATIENCE_STEPS
@@ -206,6 +213,12 @@ class _Search:
     def _find_horizon(self, config: _Configuration) -> float:
         """Return the latest time that the next move can have: the earliest return of any operation that is left."""
         return min([self._earliest_return_from[config.called], *(self._returns[number] for number in config.open)])
+
+
+def _read_witness(path: Sequence[_Configuration]) -> Witness:
+    moves = [config.last for config in path[1:]]
+    expiries = {op.call_rank for before, op in pairwise(moves) if before is None and op is not None}
+    return Witness([op for op in moves if op is not None], expiries)
 
 
 def _forget_deadline(state: Leased, horizon: float) -> Leased:
