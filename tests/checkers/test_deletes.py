@@ -168,3 +168,12 @@ def test_the_command_guesses_the_model(f, result, code, tmp_path):
     rows = (0, "write", 1, 1), (0, "read", None, 1), (0, "erase", None, None), (0, f, None, result)
     path = write_turns(tmp_path / "history.jsonl", *rows)
     assert check_command.run(path, "--graph", tmp_path / "graph.svg").exit_code == code
+
+
+@pytest.mark.parametrize("name", ["erase", "delete", "del", "remove"])
+@pytest.mark.parametrize(("update", "query"), [("write", "read"), ("put", "get")])
+def test_a_value_that_comes_back_is_resurrected_whatever_the_delete_is_called(tmp_path, name, update, query):
+    rows = [(1, update, "x", "x"), (1, name, None, None), *((2, query, None, value) for value in (None, "x", "x"))]
+    ended = check_command.run(write_turns(tmp_path / "history.jsonl", *rows))
+    assert ended.exit_code == 1
+    assert "resurrected value" in ended.stdout

@@ -25,6 +25,7 @@ from splitbrain.harness.compose.model.project import Project
 from splitbrain.harness.compose.running.images import _BuildPlan
 from splitbrain.harness.compose.system import list_jobs
 from splitbrain.harness.definition.builder import define, format_command
+from splitbrain.harness.definition.leases import read_lease_margin_s, read_lease_s
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.replay.trust import with_code
@@ -80,6 +81,12 @@ def test_the_section_declares_a_quota_and_standbys(tmp_path):
 
 
 @pytest.mark.integration
+def test_the_section_declares_a_lease(tmp_path):
+    system = load(tmp_path, lease_s=2, lease_margin_s=0.5)
+    assert (read_lease_s(system, "lock"), read_lease_margin_s(system, "lock")) == (2, 0.5)
+
+
+@pytest.mark.integration
 def test_an_adapter_overrides_the_section(tmp_path):
     write_project(tmp_path, SERVICES, SECTION)
     body = "compose, port = 'compose.yml', 1\n    def client(self, node, nodes): ..."
@@ -122,6 +129,7 @@ def test_of_inactive_profiles_only_the_named_services_run(tmp_path):
         ({"workloads": ["registers"]}, "registers"),
         ({"data": ["relative"]}, "data"),
         ({"startup_timeout_s": -1}, "startup_timeout_s"),
+        ({"lease_s": "2s"}, "lease_s"),
         ({"max_keys": 0}, "max_keys"),
         ({"max_keys": "many"}, "max_keys"),
         ({"may_rejoin_as_standby": "maybe"}, "may_rejoin_as_standby"),
