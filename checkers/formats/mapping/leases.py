@@ -122,6 +122,8 @@ def _has_own_unit(value: object) -> bool:
 
 def _parse_number(value: object) -> float | None:
     """Return a number, also one in a string as JSON has it for 64-bit integers; None for any other value."""
+    if isinstance(value, str) and re.fullmatch(r"(?a)[1-9]\d{0,2},\d{3}", value):
+        return None  # the comma in 1,500 may separate thousands or decimals
     if isinstance(value, str) and re.fullmatch(r"(?a)-?\d{1,19}([.,]\d+)?", value):
         return float(value.replace(",", "."))
     is_number = isinstance(value, int | float) and not isinstance(value, bool)

@@ -72,6 +72,11 @@ def test_an_unclear_unit_of_the_lease_is_asked_for(run):
     assert codes == [VALID, INVALID, INVALID]
 
 
+def test_a_comma_that_may_separate_thousands_is_not_guessed(run):
+    assert run(expiring_key(5, {"ttl_s": "1,5"})).exit_code == VALID
+    assert "--lease" in list_options(run(expiring_key(5, {"ttl_s": "1,500"})))
+
+
 def test_an_unclear_unit_of_the_times_is_asked_for(run):
     rows = two_grants(20, {"ttl_ms": 10_000})
     assert list_options(run(rows)) == {"--time-unit"}
