@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 
 import msgspec
+from msgspec import UNSET
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.history.display import ERASE
@@ -48,11 +49,12 @@ from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, HISTORY_CHECK, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
 from splitbrain.harness.definition.test import Test
-from splitbrain.harness.gaps import Gap
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.history import INTERRUPTED, list_successful_nodes, read_calls, recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.workloads.base import MayTestNothing
+from splitbrain.harness.workloads.exclusion import has_seen_expiry
 
 SAFETY_CHECKS = ("linearizable", "invariants")
 SYSTEM_CHECKS = (*SAFETY_CHECKS, RECOVERY, EXITS, LOGS)
@@ -140,7 +142,7 @@ def judge(
         points=None if observations.points is None else list_point_rows(observations.points, faults),
         profile=requests.profile,
         requests=requests.outcomes,
-        gaps=[*observations.list_gaps(), *requests.skips, *closing_gaps],
+        gaps=[*observations.list_gaps(), *requests.skips, *closing_gaps, *_warn_if_no_expiry(checks, events)],
     )
 
 
@@ -172,6 +174,15 @@ def _run_checks(
         "nemesis": requests.check,
         "stats": stats,
     }
+
+
+def _warn_if_no_expiry(checks: Mapping[str, Check], events: Sequence[Event]) -> list[Gap]:
+    """Warn if locks with leases have passed the check of recovery, although no lease was seen to end."""
+    has_recovered = RECOVERY in checks and checks[RECOVERY].verdict is Verdict.VALID
+    if not has_recovered or all(event.lease_ns is UNSET for event in events) or has_seen_expiry(events):
+        return []
+    message = "no lease was seen to end, so a lease that never ends would go unnoticed"
+    return [Gap(Effect.WARN, "expiry", message, "shorten the lease, use more keys, or raise --recovery-timeout")]
 
 
 def _check_purpose(test: Test, events: Sequence[Event]) -> Check | None:

@@ -37,7 +37,7 @@ from splitbrain.harness.checks.liveness import (
 from splitbrain.harness.checks.obligations import Evidence, describe_evidence
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, CheckFailure, LivenessViolation, failed_check
-from splitbrain.harness.clients.base import is_answer, is_timeout_error
+from splitbrain.harness.clients.base import ANSWERS, is_answer, is_timeout_error
 from splitbrain.harness.cluster.ledger import RECOVERY, RUN_ENDS, use_excuse
 from splitbrain.harness.definition.leases import can_await_expiry
 from splitbrain.harness.definition.test import Test
@@ -185,8 +185,11 @@ def describe_failure(test: Test, recovery: Recovery, events: Sequence[Event]) ->
         of_audit.append(FailedAudit(lag.message, MISSING_DATA_RULE, evidence=lag.evidence))
     violations = [_describe_failed_audit(test, each, last_event, findings.end_ns) for each in of_audit]
     if keys:
-        detail = _describe_absent(sorted(findings.damaged)) or _describe_final_timeouts(test, events)
-        detail = detail or _describe_awaited_lease(test, events)
+        detail = (
+            _describe_absent(sorted(findings.damaged))
+            or _describe_awaited_lease(test, findings.unserved.evidence, events)
+            or _describe_final_timeouts(test, events)
+        )
         unserved = _build_liveness_check(unserved_violation(keys, limit_s, last_event, key_evidence), detail=detail)
         return failed_check([*unserved.failures, *(CheckFailure(each.sentence, "", each) for each in violations)])
     return _build_liveness_check(*violations) if violations else None
@@ -223,10 +226,10 @@ def _describe_final_timeouts(test: Test, events: Sequence[Event]) -> str:
     return describe_last_error(error, test.operation_timeout_s) if is_timeout_error(error) else ""
 
 
-def _describe_awaited_lease(test: Test, events: Sequence[Event]) -> str:
-    """Return a hint that locks may never expire, if the final operations have waited for their leases to end."""
+def _describe_awaited_lease(test: Test, evidence: Evidence | None, events: Sequence[Event]) -> str:
+    """Return a hint that locks may never expire, if one was still refused after the wait for its lease."""
     lease_s = next((event.lease_ns / 1e9 for event in events if event.lease_ns), None)
-    if lease_s is None or not can_await_expiry(test, lease_s):
+    if lease_s is None or evidence is None or evidence.error not in ANSWERS or not can_await_expiry(test, lease_s):
         return ""
     return f"the run waited another {lease_s:g} s for leases to end; check that a lock expires without a release"
 

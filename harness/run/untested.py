@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import inf
 
 from splitbrain.harness.checks.exercised import (
     ACTIONS,
@@ -17,7 +16,7 @@ from splitbrain.harness.checks.findings import add_findings, advise_on_log, repo
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.results import sum_points
 from splitbrain.harness.checks.wanted import has_wanted
-from splitbrain.harness.definition.leases import can_await_expiry, choose_long_outage_s, list_clock_faults, read_lease_s
+from splitbrain.harness.definition.leases import choose_long_outage_s, read_lease_s
 from splitbrain.harness.definition.profiles import ELECTIONS, HOLDING_FAULTS, MIX
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Effect, Gap, derive_skipped, merge_gaps, select_gaps
@@ -104,28 +103,16 @@ def _list_unexercised(test: Test, system: System, clusters: Sequence[Judgement])
         gaps.append(Gap(Effect.WARN, own_profile, message, "provide what it lacks, or name the profiles to explore"))
     if substitutions := last.observations.substitutions:
         gaps.append(Gap(Effect.WARN, "context", describe_substitutions(substitutions), CONTEXT_ADVICE))
-    return gaps + _list_untested_expiries(test, system, last)
+    return gaps + _warn_if_lease_outlasts_faults(test, system, last)
 
 
-def _list_untested_expiries(test: Test, system: System, cluster: Judgement) -> list[Gap]:
-    """Warn if the run could not see the adapter's leases end."""
+def _warn_if_lease_outlasts_faults(test: Test, system: System, cluster: Judgement) -> list[Gap]:
     lease_s = read_lease_s(system, test.workload)
-    if lease_s is None:
-        return []
-    gaps = []
-    released = "the final operations released the locks, so a lease that never ends would go unnoticed"
-    first_round_end = next((played.end for played in cluster.observations.rounds), inf)
-    if not can_await_expiry(test, lease_s):
-        gaps.append(Gap(Effect.WARN, "expiry", released, f"shorten the lease, or use --recovery-timeout {lease_s:g}"))
-    elif any(row.fault in list_clock_faults(system) and row.begin < first_round_end for row in cluster.faults):
-        gaps.append(Gap(Effect.WARN, "expiry", f"after a clock fault, {released}", "also run without clock faults"))
     has_outages = not test.is_scripted and any(row.fault in HOLDING_FAULTS for row in cluster.faults)
-    if has_outages and choose_long_outage_s(test, system) is None:
-        message = "pauses and partitions were not made to outlast the lease"
-        gaps.append(
-            Gap(Effect.WARN, "lease", message, f"shorten the lease, or raise --time-limit above {2 * lease_s:g}")
-        )
-    return gaps
+    if lease_s is None or not has_outages or choose_long_outage_s(test, system) is not None:
+        return []
+    message = "pauses and partitions were not made to outlast the lease"
+    return [Gap(Effect.WARN, "lease", message, f"shorten the lease, or raise --time-limit above {2 * lease_s:g}")]
 
 
 def _list_omissions(test: Test, system: System, cluster: Judgement) -> list[Gap]:

@@ -74,7 +74,7 @@ class Challenges:
 
     def update(self, context: Context, event: Event) -> Generator:
         if event.type == "ok" and event.f in ("acquire", RENEW):
-            if self._grants and self._grants[-1].key == event.key:  # or a busy lock would crowd out all others
+            if self._grants and self._grants[-1].key == event.key:  # or a busy lock would get most challenges
                 self._grants.pop()
             self._grants.append(_Grant(event.key, thread_of(event, context.workers)))
         return self

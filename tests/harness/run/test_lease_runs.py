@@ -84,6 +84,13 @@ def test_a_lease_that_never_ends_fails_recovery(tmp_path):
     assert (results["verdict"], results["deciding_check"]) == ("invalid", "recovery")
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_lease_that_never_ends_is_not_passed_silently_if_few_locks_are_held(tmp_path, seed):
+    adapter = declare(tmp_path, "max_keys = 2")
+    results = simulate(tmp_path, adapter, f"{QUIET} --time-limit 1 --seed {seed} --tuning bug=never-expires")
+    assert results["verdict"] == "invalid" or "expiry" in results["warnings"]
+
+
 @pytest.mark.parametrize("fault", ["pause", "partition"])
 def test_some_outages_outlast_the_lease(tmp_path, fault):
     results = simulate(tmp_path, "Leased", f"--nodes 3 --nemesis {fault} --interval 0.3 --time-limit 8")
@@ -117,7 +124,6 @@ def test_a_step_of_the_clock_is_excused_by_the_ledger(tmp_path):
     results = simulate(tmp_path, "WallClock", "--nodes 1 --nemesis clock:step=1h --interval 1 --time-limit 6")
     assert results["verdict"] == "valid", results["reason"]
     assert any("linearizable" in excuse.get("used_by", ()) for excuse in results["excuses"])
-    assert "expiry" in results["warnings"]
 
 
 def test_a_clock_fault_does_not_excuse_a_lease_that_it_did_not_overlap(tmp_path):
