@@ -54,7 +54,7 @@ def show_failed_write(violation: Violation) -> Violation:
     write = failed[value]
     line = f" in line {write.line}" if write.line else ""
     where = f" ({PurePath(source.history.source).name}:{blocked.line})" if blocked.line else ""
-    cause = f"only an operation that was reported as failed had written {format_value(value)}: [{write}]{line}"
+    cause = f"only an operation that was reported as failed had tried to write {format_value(value)}: [{write}]{line}"
     sentence = one_line(f"{describe_operation(blocked)}, but {cause}{where}")
     return replace(violation, sentence=sentence, label=None, failed_write=write)
 

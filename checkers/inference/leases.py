@@ -6,20 +6,25 @@ file can mean, it is the same for all.
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from shlex import quote
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.mapping.leases import UNKNOWN_UNIT, LeaseDoubt
+from splitbrain.checkers.formats.mapping.fields import matches_name
+from splitbrain.checkers.formats.mapping.leases import UNKNOWN_UNIT, LeaseDoubt, find_unit
 from splitbrain.checkers.formats.reader import LoadedHistory
 from splitbrain.checkers.history.display import format_value, one_line
 from splitbrain.checkers.history.leases import FOREVER
 from splitbrain.checkers.inference.check import ModelCheck, ModelResult
-from splitbrain.checkers.leases import LEASED_MODELS, UncheckedLeasesError
+from splitbrain.checkers.leases import LEASED_MODELS, LOCK_MODELS, UncheckedLeasesError
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Verdict
 
 Run = Callable[[ModelCheck], ModelResult]
+
+_SECOND_NS = 10**9
+_OWNER_NAMES = "(lock)?(owner|holder)(id|name)?"
 
 
 def confirm_leases(check: ModelCheck, run: Run) -> ModelResult:
@@ -27,7 +32,9 @@ def confirm_leases(check: ModelCheck, run: Run) -> ModelResult:
     loaded = check.loaded
     doubt = loaded.lease_doubt
     try:
-        outcome = run(check) if doubt is None else _run_with_extremes(check, doubt, run)
+        outcome = _run_with_leases(check, run)
+        if outcome.name in LOCK_MODELS and (doubt or loaded.history.has_leases):
+            _require_same_verdict_with_owners(check, outcome, run)
     except UncheckedLeasesError as error:
         field = loaded.field_names.get("lease") or (doubt and doubt.field)
         advice = f"if nothing expires, use --ignore {quote(field)}" if field else "omit --lease"
@@ -35,6 +42,45 @@ def confirm_leases(check: ModelCheck, run: Run) -> ModelResult:
     if loaded.conventions.lease is not None and outcome.name and outcome.name not in LEASED_MODELS:
         raise ModelError(f"--lease: model {outcome.name} has no leases; omit it, or choose another with --model")
     return outcome
+
+
+def _run_with_leases(check: ModelCheck, run: Run) -> ModelResult:
+    doubt = check.loaded.lease_doubt
+    run = partial(_run_despite_rounding, run=run)
+    return run(check) if doubt is None else _run_with_extremes(check, doubt, run)
+
+
+def _run_despite_rounding(check: ModelCheck, run: Run) -> ModelResult:
+    """Return the outcome. Raises ModelError if a lease may only seem to end early because times are whole seconds."""
+    outcome = run(check)
+    history = check.loaded.history
+    if outcome.result.verdict is not Verdict.INVALID or not history.has_leases or check.lease_margin_ns is not None:
+        return outcome
+    if any((time or 0) % _SECOND_NS for op in history for time in (op.call_time, op.return_time)):
+        return outcome
+    if run(replace(check, lease_margin_ns=_SECOND_NS)).result.verdict is Verdict.INVALID:
+        return outcome
+    problem = "a lease ended less than a second early, but the times are whole seconds"
+    advice = "use --lease-margin 1s if they are rounded, or else --lease-margin 0"
+    raise ModelError(f"{history.source}: {problem}; {advice}")
+
+
+def _require_same_verdict_with_owners(check: ModelCheck, outcome: ModelResult, run: Run) -> None:
+    """Raise ModelError if an ignored field names owners and matters. With leases, a former holder may still act."""
+    loaded = check.loaded
+    conventions = loaded.conventions
+    unlisted = (name for name in loaded.ignored if name not in conventions.ignore)
+    field = next((name for name in unlisted if matches_name(name, _OWNER_NAMES)), None)
+    if field is None or any(op.value is not None for op in loaded.history):
+        return
+    assert loaded.reload is not None, "only a file has ignored fields"
+    with_owners = loaded.reload(replace(conventions, fields=conventions.fields | {"value": field}), check.meter)
+    with suppress(ModelError):
+        if _run_with_leases(replace(check, loaded=with_owners), run).result.verdict is outcome.result.verdict:
+            return
+    problem = f"{outcome.result.verdict} only because the field {format_value(field)} was ignored"
+    advice = f"use --field {quote(f'value={field}')} if it names the owner, or else --ignore {quote(field)}"
+    raise ModelError(one_line(f"{loaded.history.source}: {problem}; {advice}"))
 
 
 def _run_with_extremes(check: ModelCheck, doubt: LeaseDoubt, run: Run) -> ModelResult:
@@ -96,7 +142,8 @@ def describe_doubt(loaded: LoadedHistory) -> str:
         advice = f"give it as in --lease 10s{and_times}"
         return one_line(f"{where}: {problem}, but their length is unknown; {advice}")
     advice = "give their length as in --lease 10s"
-    if doubt.may_hold_lengths:
-        advice = f"if it is their length, give its unit as in --lease-unit s, or else {advice}"
-    field = format_value(doubt.field)
+    if doubt.may_hold_lengths and loaded.conventions.lease_unit is None:
+        unit = find_unit(doubt.field) or "s"
+        advice = f"if it is their length, give its unit as in --lease-unit {unit}, or else {advice}"
+    field = format_value(doubt.field) + ("" if doubt.value is None else f" = {format_value(doubt.value)}")
     return one_line(f"{where}: {problem}, which {field} does not settle; {advice}{and_times}; or use {ignore}")

@@ -155,14 +155,14 @@ class Key:
         return provided if op.lease is None else [*provided, self._absent]
 
     @cached_property
-    def _compared(self) -> set[State]:
+    def _compared_values(self) -> set[State]:
         """The contents that some operation tells apart from all others."""
         expected = (cas_argument(op)[0] for op in self.operations if op.f == "cas")
         return {self._absent, *expected, *map(self._find_observed, interruptible(self.operations))}
 
     def classify(self, op: Operation) -> Hashable:
         is_plain_write = op.f in ("write", "put") and self.has_few_values
-        argument = _UNOBSERVED if is_plain_write and op.value not in self._compared else op.value
+        argument = _UNOBSERVED if is_plain_write and op.value not in self._compared_values else op.value
         return op.f, argument, op.recorded_as, op.lease
 
     # -- counterexamples

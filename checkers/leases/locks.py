@@ -194,7 +194,10 @@ class Lock:
 
     def explain(self, first: Operation | None, second: Operation) -> tuple[AnomalyName | None, str]:
         if second.f != "acquire":
-            return None, ", although its owner did not hold the lock"
+            owner = format_value(self._find_owner(second))
+            return None, f", although {owner} did not hold the lock" if self._has_owners else ", although it was free"
         if first is None or self._has_stale_token(first, second):
             return None, ", so the fencing token did not increase"
+        if first.lease is None:
+            return None, " without a lease: two holders"
         return AnomalyName.TWO_HOLDERS, ": two holders within one lease"

@@ -150,7 +150,7 @@ class _Search:
         is_new = not any(used & config.used == used for used in earlier)
         if is_new:
             self._visited[name] = (*earlier, config.used)
-        if not self._meter.spend(1, _BYTES_PER_CONFIGURATION * is_new):
+        if not self._meter.spend(1, _BYTES_PER_CONFIGURATION if is_new else 0):
             raise BudgetExceededError(self._meter.exhausted)
         return is_new
 

@@ -12,6 +12,7 @@ from splitbrain.checkers.formats.mapping.fields import (
     FieldMapper,
     matches_name,
 )
+from splitbrain.checkers.formats.mapping.leases import is_named_like_lease
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.history.display import UPDATES, format_value, format_values, one_line
 from splitbrain.checkers.history.values import TRUE
@@ -62,7 +63,7 @@ def require_values(fields: FieldMapper, history: History) -> None:
     """Raise HistoryError if no update has an argument, or no query a result, and an ignored field may hold them."""
     _require_results(fields, history)
     for name, (_, _, event) in fields.unlisted.items():
-        if matches_name(name, HARMLESS_NAMES) and (event.f, name) != ("generate", "id"):
+        if is_named_like_lease(name) or (matches_name(name, HARMLESS_NAMES) and (event.f, name) != ("generate", "id")):
             continue
         if "value" not in fields.overrides and event.f in UPDATES and all(op.value is None for op in history):
             raise HistoryError(_describe_ambiguous_field(fields, name, "value", "no operation has an argument"))

@@ -16,6 +16,7 @@ from splitbrain.checkers.formats.batches import Batch
 from splitbrain.checkers.formats.mapping.conventions import Conventions
 from splitbrain.checkers.formats.mapping.fields import NATIVE_LEASE, UNITS, FieldMapper, matches_name, parse_time_unit
 from splitbrain.checkers.history.columnar.events import Recording
+from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.leases import FOREVER, GRANTS, RENEW
 from splitbrain.checkers.history.operation import MISSING, Event, HistoryError
 from splitbrain.checkers.history.timestamps import MAX_TIME
@@ -31,13 +32,18 @@ _LENGTH = r"(lock|key|lease)?(ttl|timetolive|lease(time|duration|length|timeout|
 # These may also hold a point in time, as in expires_at or expiry_ms.
 _EXPIRY = r"(lock|key|lease)?(expir(y|es?|ation)(at|time)?|exptime|validuntil|maxage|px|ex)"
 _ID = r"leaseid"
+_POINT_IN_TIME = r".*(at|until)"
 _ANY_UNIT = f"({'|'.join(_UNIT_NAMES.values())})?"
+_MAX_LENGTH_NS = 10**18
+"""A greater number in a field is more likely a point in time since 1970, or an ID."""
+_RECENT_S = 1.4e9, 2.2e9
+"""The years from 2014 to 2039, in seconds since 1970."""
 
 
 class LeaseDoubt(NamedTuple):
     """Why the leases of a file could not be compared with its times.
 
-    - `field` marks the operations that have a lease, if any field does, and `line` is where it first occurs.
+    - `field` marks the operations that have a lease, if any field does, and `line` has its first unclear `value`.
     - `lacks_lengths` is true if their lengths are unknown. The field then `may_hold_lengths`, unless it holds IDs.
     - `time_units` are the possible units of the times, the smallest first; none if times are missing.
     """
@@ -47,6 +53,7 @@ class LeaseDoubt(NamedTuple):
     lacks_lengths: bool
     may_hold_lengths: bool
     time_units: tuple[str, ...]
+    value: object = None
 
 
 def parse_length(text: str) -> int | None:
@@ -57,7 +64,7 @@ def parse_length(text: str) -> int | None:
     return min(round(float(match[1]) * LEASE_UNITS[match[2]]), FOREVER) if match[1] else 0
 
 
-def _find_unit(name: str) -> str | None:
+def find_unit(name: str) -> str | None:
     """Return the unit that the name of a field ends with."""
     last_word = re.split(r"[\W_]+|(?<=[a-z])(?=[A-Z])", name.rstrip(" )]"))[-1]
     return next(
@@ -78,12 +85,17 @@ class _Candidate(NamedTuple):
 
     @property
     def has_unit(self) -> bool:
-        return _has_own_unit(self.value) or (self.is_length and _find_unit(self.name) is not None)
+        return _has_own_unit(self.value) or (self.is_length and find_unit(self.name) is not None)
 
     @property
     def may_be_length(self) -> bool:
         is_number = _parse_number(self.value) is not None
-        return _has_own_unit(self.value) or (is_number and not matches_name(self.name.rpartition(".")[2], _ID))
+        is_no_length = matches_name(self.name.rpartition(".")[2], f"{_ID}|{_POINT_IN_TIME}{_ANY_UNIT}")
+        return _has_own_unit(self.value) or (is_number and not is_no_length)
+
+
+def is_named_like_lease(name: str) -> bool:
+    return matches_name(name.rpartition(".")[2], f"({_LENGTH}|{_EXPIRY}){_ANY_UNIT}|{_ID}")
 
 
 def _find_candidate(fields: FieldMapper) -> _Candidate | None:
@@ -93,8 +105,7 @@ def _find_candidate(fields: FieldMapper) -> _Candidate | None:
         is_often_an_id = matches_name(candidate.name.rpartition(".")[2], "lease")
         return candidate.has_unit, candidate.may_be_length, candidate.is_length and not is_often_an_id
 
-    pattern = f"({_LENGTH}|{_EXPIRY}){_ANY_UNIT}|{_ID}"
-    named = (each for each in _list_ignored(fields) if matches_name(each.name.rpartition(".")[2], pattern))
+    named = (each for each in _list_ignored(fields) if is_named_like_lease(each.name))
     return None if "lease" in fields.names else max(named, key=rank, default=None)
 
 
@@ -150,9 +161,17 @@ class LeaseConverter:
     def convert(self, batch: Batch) -> Batch:
         lines, events = batch
         name = self._fields.names.get("lease")
-        unit = self._unit or (name and _find_unit(name))
+        unit = self._choose_unit(name)
         lengths = [self._find_length(event, line, name, unit) for line, event in zip(lines, events, strict=True)]
         return lines, [replace(event, lease_ns=length) for event, length in zip(events, lengths, strict=True)]
+
+    def _choose_unit(self, name: str | None) -> str | None:
+        """Raises HistoryError if the option contradicts the name of the field."""
+        named = find_unit(name) if name else None
+        if named and self._unit not in (None, named, UNKNOWN_UNIT):
+            problem = f"--lease-unit {self._unit} contradicts the name of the field {format_value(name)}"
+            raise HistoryError(f"{self._fields.source}: {problem}; omit the option, or rename the field")
+        return self._unit or named
 
     def _find_length(self, event: Event, line: int, name: str | None, unit: str | None) -> int | UnsetType:
         value: object = event.lease_ns
@@ -164,8 +183,8 @@ class LeaseConverter:
             return self._default if takes_default and self._default is not None else UNSET
         if unit != UNKNOWN_UNIT and isinstance(value, str) and (length := parse_length(value)):
             return length
-        if unit in LEASE_UNITS and number is not None:
-            return min(round(number * LEASE_UNITS[unit]), FOREVER)
+        if unit in LEASE_UNITS and number is not None and number * LEASE_UNITS[unit] < _MAX_LENGTH_NS:
+            return round(number * LEASE_UNITS[unit])
         if self._default is None and self.first_unclear is None:
             self.first_unclear = _Candidate(str(name), line, value)
         return self._default or 0
@@ -192,7 +211,7 @@ def settle_leases(
     recording.lease = None
     if unclear is None:
         return LeaseDoubt(fields.names.get("lease"), 0, lacks_lengths, False, units)
-    return LeaseDoubt(unclear.name, unclear.line, True, unclear.may_be_length, units)
+    return LeaseDoubt(unclear.name, unclear.line, True, unclear.may_be_length, units, unclear.value)
 
 
 def _list_time_units(
@@ -202,21 +221,31 @@ def _list_time_units(
     largest = recording.find_largest_time()
     if largest is None:
         return ()
-    if recording.time_formats.have_units:  # the parser has converted them
-        return ("ns",)
     possible = tuple(unit for unit, size in TIME_UNITS.items() if largest * size < MAX_TIME)
-    if conventions.time_unit is not None:
-        if conventions.time_unit not in possible:
-            problem = f"the time {largest:.0f} is too large for --time-unit {conventions.time_unit}"
-            raise HistoryError(f"{fields.source}: {problem}; expected one of {', '.join(possible)}")
-        return (conventions.time_unit,)
-
     names = [fields.names[role] for role in ("start", "end", "time") if role in fields.names]
     named = next((unit for unit in possible if _UNIT_NAMES[unit] in map(parse_time_unit, names)), None)
+    has_units = recording.time_formats.have_units  # the parser has converted such times to nanoseconds
+    if (given := conventions.time_unit) is not None:
+        if has_units or named not in (None, given):
+            raise HistoryError(f"{fields.source}: the times state a unit, which --time-unit cannot change; omit it")
+        if given not in possible:
+            problem = f"the time {largest:.0f} is too large for --time-unit {given}"
+            raise HistoryError(f"{fields.source}: {problem}; expected one of {', '.join(possible)}")
+        return (given,)
+
+    if has_units:
+        return ("ns",)
     if named is not None:
         return (named,)
     if recording.has_fractional_times:  # no clock has fractions of a nanosecond
         return possible[1:] or possible
     # Any program may call a field `time`. Only Jepsen's formats and our own say what it holds.
     is_defined = names in ([], ["time"]) and (is_jepsen or fields.names.get("lease") == NATIVE_LEASE)
-    return ("ns",) if is_defined else possible
+    return ("ns",) if is_defined and not (is_jepsen and _are_dates(recording, largest)) else possible
+
+
+def _are_dates(recording: Recording, largest: float) -> bool:
+    """Return whether all times look like recent dates since 1970, unlike Jepsen's, which count from the start."""
+    smallest = min(time for time in recording.time if time != MISSING)
+    first, last = _RECENT_S
+    return any(first * scale < smallest and largest < last * scale for scale in (1, 10**3, 10**6))

@@ -323,7 +323,7 @@ class Recording:
         for line, event in zip(lines, events, strict=True):
             length = event.lease_ns
             if length is not UNSET and (type(length) is not int or length < 0):
-                expected = "a lease must be a whole number of nanoseconds, 0 or more"
+                expected = "a lease must be an integer of 0 or more, in nanoseconds"
                 raise HistoryError(f"{self.source}:{line}: lease_ns {_short_repr(length)}; {expected}")
             self.lease.append(MISSING if length is UNSET else min(length, FOREVER))
 

@@ -94,6 +94,9 @@ def _require_leases_for_options(loaded: formats.LoadedHistory, options: CheckOpt
         raise UsageError(f"--lease-unit: no field of {source} holds lengths; name one with --field lease=NAME")
     if options.lease_margin_ns is not None and not (loaded.lease_doubt or loaded.history.has_leases):
         raise UsageError(f"--lease-margin: {source} has no leases; give their length as in --lease 10s")
+    lengths = [op.lease for op in loaded.history if op.lease] if options.lease_margin_ns else []
+    if options.lease_margin_ns and lengths and options.lease_margin_ns >= max(lengths):
+        raise UsageError(f"--lease-margin: no lease of {source} is longer than that; give a smaller margin")
     length, field = loaded.conventions.lease, loaded.field_names.get("lease")
     if length is None or field is None or loaded.lease_doubt is not None:
         return

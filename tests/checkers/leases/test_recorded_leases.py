@@ -135,10 +135,57 @@ def test_options_give_the_length_and_the_margin(run, tmp_path):
         ({"ttl": 1}, "--lease-unit days"),
         ({"ttl_ms": 1}, "--lease 10s"),
         ({"ttl_ms": 1}, "--explain"),
+        ({"ttl_ms": 1}, "--lease-unit s"),
+        ({"ttl_ms": 1}, "--time-unit s"),
+        ({"ttl_ms": 1}, "--lease-margin 1ms"),
     ],
 )
 def test_an_option_that_is_malformed_or_has_no_effect_is_refused(run, fields, options):
     assert options.split()[0] in list_options(run(two_grants(9, fields, unit=("_ms", 1000)), options))
+
+
+@pytest.mark.parametrize("name", ["expires_at", "expiry", "ttl_s"])
+def test_a_point_in_time_is_not_taken_for_a_length(run, name):
+    rows = expiring_key(5, {name: 1_767_261_600})
+    assert "--lease" in list_options(run(rows))
+    assert run(rows, "--lease-unit s").exit_code == ASKS
+    assert run(rows, "--lease 2s").exit_code == VALID
+
+
+def test_a_lease_is_not_taken_for_the_result_if_every_read_finds_nothing(run):
+    put, _, gone = expiring_key(5, {"ttl": 1})
+    assert "--lease-unit" in list_options(run([put, gone]))
+
+
+def test_an_ignored_owner_is_asked_for_if_it_matters(run):
+    def in_turn(*calls):
+        times = ({"start_ms": 2000 * number, "end_ms": 2000 * number + 5} for number in range(len(calls)))
+        return [{"process": 0, "f": f, "owner": owner, "ttl_ms": 1000, **next(times)} for f, owner in calls]
+
+    assert run(in_turn(("acquire", "a"), ("acquire", "b"), ("release", "b"))).exit_code == VALID
+    rows = in_turn(("acquire", "a"), ("acquire", "b"), ("release", "a"))
+    assert list_options(run(rows)) == {"--field", "--ignore"}
+    assert [run(rows, option).exit_code for option in ("--field value=owner", "--ignore owner")] == [INVALID, VALID]
+
+
+def test_times_in_whole_seconds_may_be_rounded(run):
+    def grants(second, ttl_ms):
+        calls = {"a": 0, "b": second}
+        return [
+            {"f": "acquire", "value": who, "ttl_ms": ttl_ms, "start_s": at, "end_s": at} for who, at in calls.items()
+        ]
+
+    assert run(grants(1, 2500)).exit_code == INVALID
+    assert list_options(run(grants(1, 1500))) == {"--lease-margin"}
+    assert [run(grants(1, 1500), f"--lease-margin {margin}").exit_code for margin in ("1s", 0)] == [VALID, INVALID]
+
+
+def test_edn_times_that_look_like_dates_are_not_taken_for_nanoseconds(tmp_path):
+    path = tmp_path / "history.edn"
+    calls = [f":process 0, :f :acquire, :ttl-ms 5000, :time {time}" for time in (1767261600000, 1767261610000)]
+    path.write_text("".join(f"{{:type :{kind}, {call}}}\n" for call in calls for kind in ("invoke", "ok")))
+    assert list_options(check_command.run(path)) == {"--time-unit"}
+    assert check_command.run(path, "--time-unit", "ms").exit_code == VALID
 
 
 def native_events(second_ns, *faults):
@@ -159,7 +206,7 @@ def test_without_a_ledger_the_name_of_a_fault_decides(run, fault, code):
     assert run(native_events(900, fault)).exit_code == code
 
 
-@pytest.mark.parametrize(("second", "code"), [("09", INVALID), ("11", VALID)])
+@pytest.mark.parametrize(("second", "code"), [("08", INVALID), ("11", VALID)])
 def test_csv_with_dates_and_edn_have_known_units(tmp_path, second, code):
     table, edn = tmp_path / "locks.csv", tmp_path / "history.edn"
     lines = {table: ["client,op,value,ttl_ms,start,end"], edn: []}
