@@ -41,12 +41,16 @@ def test_status_vouches_for_silent_followers(run):
     assert (results["verdict"], "silent" in results["warnings"]) == ("valid", False)
 
 
-@pytest.mark.parametrize(
-    ("flaw", "objections"), [("none", {}), pytest.param("mute", UNRECOVERED, marks=pytest.mark.slow)]
-)
-def test_followers_that_served_only_reads_must_serve_them_again(run, flaw, objections):
-    results = run("Plain", RESTART, tuning=f"followers=read,flaw={flaw}", recovery_timeout=1)
-    assert (list_objections(results), results["warnings"]) == (objections, {})
+def test_followers_that_serve_only_reads_pass(run):
+    results = run("Plain", RESTART, tuning="followers=read", recovery_timeout=1)
+    assert (list_objections(results), results["warnings"]) == ({}, {})
+
+
+@pytest.mark.slow
+def test_followers_that_served_only_reads_must_serve_them_again(run):
+    results = run("Plain", RESTART, tuning="followers=read,flaw=mute", recovery_timeout=1)
+    assert list_objections(results) == UNRECOVERED
+    assert "n1" in results["reason"]
 
 
 @pytest.mark.parametrize("flaw", ["exits", pytest.param("listens", marks=pytest.mark.slow)])
