@@ -179,10 +179,9 @@ class Lock:
         if owner != self._find_owner(first):
             return False
         # If the holder acquires the lock again, the new lease counts, even if its call came first.
-        is_earlier = (
-            other.f == "acquire" and other.returned and self._deadlines.find(other) < self._deadlines.find(first)
-        )
-        return self._may_end_lease(other) or is_earlier
+        is_regrant = other.f == "acquire" and other.returned
+        ends_earlier = self._deadlines.find(other) < self._deadlines.find(first)
+        return self._may_end_lease(other) or (is_regrant and ends_earlier)
 
     def _has_stale_token(self, first: Operation, second: Operation) -> bool:
         if not (self._has_tokens and first.f == second.f == "acquire"):
