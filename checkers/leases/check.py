@@ -85,7 +85,7 @@ class LeaseCheck(NamedTuple):
                     used = dict.fromkeys(clock for op in result.relevant for clock in deadlines.list_excuses(op))
                     result = replace(result, _excuses=tuple(used))
             yield result
-            if self.meter.exhausted:
+            if self.meter.exhausted and result.verdict is not Verdict.VALID:  # or unchecked keys would count as valid
                 return
 
     def _check_key(

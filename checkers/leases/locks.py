@@ -180,8 +180,9 @@ class Lock:
             return False
         # If the holder acquires the lock again, the new lease counts, even if its call came first.
         is_regrant = other.f == "acquire" and other.returned
-        ends_earlier = self._deadlines.find(other) < self._deadlines.find(first)
-        return self._may_end_lease(other) or (is_regrant and ends_earlier)
+        if is_regrant and self._deadlines.find(other) < self._deadlines.find(first):
+            return True
+        return self._may_end_lease(other)
 
     def _has_stale_token(self, first: Operation, second: Operation) -> bool:
         if not (self._has_tokens and first.f == second.f == "acquire"):

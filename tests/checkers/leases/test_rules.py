@@ -175,6 +175,15 @@ def test_the_steps_of_the_search_grow_linearly(has_two_holders):
     assert count_steps(2000) < 5 * count_steps(500)
 
 
+def test_no_budget_makes_unchecked_keys_valid():
+    history = [acquire(200 * key, "a", key=key) for key in range(5)]
+    history += acquire(2000, "a", key="last"), acquire(2010, "b", key="last")
+    assert {check(history, "lock", budget=Budget(steps=steps)).verdict for steps in range(1, 60)} == {
+        "unknown",
+        "invalid",
+    }
+
+
 def test_an_exhausted_budget_gives_no_verdict():
     history = [acquire(200 * number, f"owner {number}") for number in range(1000)]
     assert check(history, "lock", budget=Budget(steps=10)).verdict == "unknown"
