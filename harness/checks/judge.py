@@ -54,7 +54,7 @@ from splitbrain.harness.nemesis.history import INTERRUPTED, list_successful_node
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.workloads.base import MayTestNothing
-from splitbrain.harness.workloads.exclusion import has_seen_expiry
+from splitbrain.harness.workloads.leases import has_seen_expiry
 
 SAFETY_CHECKS = ("linearizable", "invariants")
 SYSTEM_CHECKS = (*SAFETY_CHECKS, RECOVERY, EXITS, LOGS)
@@ -182,7 +182,14 @@ def _warn_if_no_expiry(checks: Mapping[str, Check], events: Sequence[Event]) -> 
     if not has_recovered or all(event.lease_ns is UNSET for event in events) or has_seen_expiry(events):
         return []
     message = "no lease was seen to end, so a lease that never ends would go unnoticed"
-    return [Gap(Effect.WARN, "expiry", message, "shorten the lease, use more keys, or raise --recovery-timeout")]
+    return [
+        Gap(
+            Effect.WARN,
+            "expiry",
+            message,
+            "shorten the lease, raise --recovery-timeout, or also run without clock faults",
+        )
+    ]
 
 
 def _check_purpose(test: Test, events: Sequence[Event]) -> Check | None:

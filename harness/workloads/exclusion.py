@@ -1,4 +1,4 @@
-"""Find out whether a run of the workload `lock` has tested mutual exclusion, and the end of leases.
+"""Find out whether a run of the workload `lock` has tested mutual exclusion.
 
 With fencing tokens and no declared lease, any owner may take the lock at any time. So the history of a server that
 grants every `acquire` is valid, and only an `acquire` that was held back shows that the lock excludes anyone.
@@ -46,11 +46,6 @@ def explain_untested_exclusion(events: Iterable[Event], has_lease: bool) -> str 
     if has_lease:
         return f"{granted}; make the lease longer, or raise --rate"
     return f"{granted}; if the locks have a lease, declare its length with `lease_s` in the adapter or Compose section"
-
-
-def has_seen_expiry(events: Iterable[Event]) -> bool:
-    """Return whether any lock has passed to another owner without a release."""
-    return "granted" in _list_outcomes(events)
 
 
 def _list_outcomes(events: Iterable[Event]) -> Iterator[Outcome]:

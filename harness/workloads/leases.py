@@ -6,12 +6,13 @@ some operations go back to locks that were granted earlier, and try to take them
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import Event, Key
+from splitbrain.checkers.history import Event, Key, Process
 from splitbrain.checkers.history.leases import RENEW
 from splitbrain.harness.generator import PENDING, Context, Generator, Step, Thread, thread_of
 from splitbrain.harness.workloads.retirement import choose_recent
@@ -34,6 +35,10 @@ class HasLeases:
     skewing_operations: frozenset[str] = frozenset()
     """Set by the harness: the operations of the nemesis that may make a clock wrong."""
 
+    def may_await_expiry(self, events: Iterable[Event]) -> bool:
+        """Return whether leases must end in time after these events. A wrong clock may have prolonged any lease."""
+        return self.awaits_expiry and not any(event.f in self.skewing_operations for event in events)
+
     def record_lease(self, invocation: Event) -> Event:
         """Return the invocation with the length of its lease, so that the history can be checked by itself."""
         if self.lease_s is None or invocation.f not in ("acquire", RENEW):
@@ -44,6 +49,37 @@ class HasLeases:
 def find_awaited_lease_s(workload: object) -> float:
     """Return how long the final operations may have to wait for a lease to end."""
     return (workload.lease_s or 0) if isinstance(workload, HasLeases) and workload.awaits_expiry else 0
+
+
+def has_seen_expiry(events: Iterable[Event]) -> bool:
+    """Return whether a lock has passed to another owner, although its holder cannot have released it."""
+    calls: dict[Process, tuple[int, object]] = {}
+    """The position and the owner of each pending call."""
+    grants: dict[Key, tuple[object, int, int]] = {}
+    """The owner, the call and the return of each lock's latest grant."""
+    unsettled_releases = Counter[tuple[Key, object]]()
+    released_at: dict[tuple[Key, object], int] = {}
+    for position, event in enumerate(events):
+        if event.f not in ("acquire", "release"):
+            continue
+        if event.type == "invoke":
+            calls[event.process] = position, event.value
+            if event.f == "release":
+                unsettled_releases[event.key, event.value] += 1
+            continue
+        call, owner = calls.pop(event.process)
+        if event.f == "release" and event.type != "info":
+            unsettled_releases[event.key, owner] -= 1
+        if event.f == "release" and event.type == "ok":
+            released_at[event.key, owner] = position
+        if event.f == "acquire" and event.type == "ok":
+            holder, holder_call, holder_return = grants.get(event.key, (owner, call, position))
+            hold = event.key, holder
+            may_have_released = unsettled_releases[hold] or released_at.get(hold, -1) > holder_call
+            if holder != owner and holder_return < call and not may_have_released:
+                return True
+            grants[event.key] = owner, call, position
+    return False
 
 
 class _Grant(NamedTuple):

@@ -123,9 +123,7 @@ class Lock(ObjectWorkload, Auditable, HasLeases):
         own_releases = [release for release in releases if release.value == successors[release.key]]
         acquisitions = [Template("acquire", key, successor) for key, successor in successors.items()]
         steps = [own_releases, acquisitions]
-        # A lease that was stamped by a wrong clock may last for any time.
-        has_clock_fault = any(event.f in self.skewing_operations for event in pace.events)
-        if has_clock_fault or not self.awaits_expiry:
+        if not self.may_await_expiry(pace.events):
             others = [release for release in releases if release.value != successors[release.key]]
             held = {release.key for release in others}
             steps += others, [acquisition for acquisition in acquisitions if acquisition.key in held]

@@ -10,7 +10,7 @@ To add a stage, write such a function in a module of this package, and call it i
     clients      tells when the clients, and not the cluster, may be to blame
     health       stages: the nodes' `status`, and the adapter's own probe; also whether a crashed cluster forms
     lagging_logs sends updates during a wait for a node's `last`, since the node may catch up only with an update
-    keys         the workload's final operations
+    keys         the workload's final operations; after the audit, also the wait for a lease to end
     lasting      the shorter examination of a cluster whose lasting faults are still active
 
 The `audit` is the stage that follows once the cluster is healthy. It is a list of obligations:
@@ -58,7 +58,7 @@ async def examine(subject: Subject, healing: Healing, earlier: Sequence[Recovery
     # While a fault is active, a node has every reason to refuse or to lag.
     has_audit = wants_audit and subject.audited_workload is not None and not healing.has_unhealed_fault
 
-    run_stages = partial(_run_stages, subject, has_audit)
+    run_stages = partial(_run_attempt, subject, has_audit)
     findings = await repeat_after_exits(subject, clock, run_stages, add_findings(earlier), has_audit)
     if not has_audit:
         findings += unaudited.report_missing_audit(subject)
@@ -80,6 +80,13 @@ def _report_untried(subject: Subject, findings: Findings, has_audit: bool) -> Fi
     if findings.failures and not (has_audit and subject.test.behaviour.continues_after_failure):
         return report_untried("the examination of the cluster ended at its first failure")
     return Findings()
+
+
+async def _run_attempt(subject: Subject, has_audit: bool, attempt: Attempt) -> Findings:
+    findings = await _run_stages(subject, has_audit, attempt)
+    if findings.failures or not has_audit:
+        return findings
+    return findings + await keys.require_expiry(subject, attempt)
 
 
 async def _run_stages(subject: Subject, has_audit: bool, attempt: Attempt) -> Findings:

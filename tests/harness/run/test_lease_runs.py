@@ -85,10 +85,12 @@ def test_a_lease_that_never_ends_fails_recovery(tmp_path):
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_lease_that_never_ends_is_not_passed_silently_if_few_locks_are_held(tmp_path, seed):
+@pytest.mark.parametrize(("bug", "verdict"), [("none", "valid"), ("never-expires", "invalid")])
+def test_a_lease_must_end_even_if_all_of_few_locks_are_free_after_the_main_phase(tmp_path, seed, bug, verdict):
     adapter = declare(tmp_path, "max_keys = 2")
-    results = simulate(tmp_path, adapter, f"{QUIET} --time-limit 1 --seed {seed} --tuning bug=never-expires")
-    assert results["verdict"] == "invalid" or "expiry" in results["warnings"]
+    results = simulate(tmp_path, adapter, f"{QUIET} --time-limit 1 --seed {seed} --tuning bug={bug}")
+    assert results["checks"]["recovery"]["verdict"] == verdict
+    assert "expiry" not in results["warnings"]
 
 
 @pytest.mark.parametrize("fault", ["pause", "partition"])
