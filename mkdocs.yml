@@ -50,6 +50,7 @@ nav:
       - How a run notices damage: audits.md
       - Test watches and range reads: watches.md
       - Test locks with leases: leases.md
+      - Test a system whose state is in a service: helpers.md
       - Inject faults: faults.md
       - Stop, wipe and replace nodes: nodes.md
       - Cut power and skew clocks: disks-and-clocks.md

@@ -49,7 +49,10 @@ CLIENT_LOG = "client.log"
 """Beside the logs of a node: what the processes of its clients have printed."""
 
 HELPER_LOGS = "helper-logs"
-"""The directory with the log of each helper service of a Compose project."""
+"""The directory with the log of each helper."""
+
+HELPER_DIRECTORIES = "helpers"
+"""In the environment `local`, the directory with the own directory of each of the adapter's helpers."""
 
 PRINTED_LINES = "output.jsonl"
 """What a simulated program printed, and when, in its node's directory; see `environments.sim.programs.output`."""

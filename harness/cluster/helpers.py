@@ -12,7 +12,7 @@ from collections.abc import Collection
 from splitbrain.harness.cluster.ledger import DELIBERATE_SIGNALS, EXITS
 from splitbrain.harness.cluster.membership import Members
 from splitbrain.harness.cluster.nodes import LiveNodes
-from splitbrain.harness.environments.base import Deployment, Node
+from splitbrain.harness.environments.base import Helpers, Node
 from splitbrain.harness.errors import EnvironmentFailure
 
 _HEALED = "the partition is healed"
@@ -22,12 +22,11 @@ _POLL_S = 0.2
 
 
 class HelperLinks:
-    """The links between the nodes and the helpers. Only a `Deployment` has any."""
+    """The links between the nodes and the helpers."""
 
     def __init__(self, nodes: LiveNodes, members: Members) -> None:
         self._nodes = nodes
         self._members = members
-        self._deployment = nodes.environment if isinstance(nodes.environment, Deployment) else None
         self._exit_counts: dict[Node, int] = {}
         """How often each node that is cut off had exited before."""
         self._reasons: dict[Node, dict[str, str]] = {}
@@ -35,11 +34,15 @@ class HelperLinks:
         self._revivals = 0
 
     @property
+    def _deployment(self) -> Helpers | None:
+        return self._nodes.environment.helpers
+
+    @property
     def names(self) -> tuple[str, ...]:
-        return self._deployment.list_helpers() if self._deployment else ()
+        return self._deployment.list_separable() if self._deployment else ()
 
     async def cut(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
-        """See `Deployment.cut_helpers`."""
+        """See `Helpers.cut`."""
         deployment = self._deployment
         if deployment is None:
             raise EnvironmentFailure(f"the nodes of {self._nodes.environment.name} have no helpers")
@@ -50,7 +53,7 @@ class HelperLinks:
             self._exit_counts[node] = self._count_exits(node)
 
         await self._nodes.on_all(sorted({*deaf, *mute}), excuse)
-        await deployment.cut_helpers(helpers, deaf, mute)
+        await deployment.cut(helpers, deaf, mute)
 
     async def _excuse(self, node: Node, helper: str, is_declared: bool) -> str:
         """Begin the node's excuse, or its doubt, for being cut off from the helper. Return the reason."""
@@ -70,7 +73,7 @@ class HelperLinks:
         environment = self._nodes.environment
         ledger = self._nodes.ledger
         dependencies = await environment.on_all([*self._exit_counts], self._deployment.list_dependencies)
-        await self._deployment.cut_helpers((), (), ())
+        await self._deployment.cut((), (), ())
         for node in dependencies:
             exit_count = self._exit_counts.pop(node)
             reasons = self._reasons.pop(node)

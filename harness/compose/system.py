@@ -29,6 +29,7 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.untrusted import WORD
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.helpers import find_helpers
 from splitbrain.harness.systems.names import join_compose_files, split_compose_files
 from splitbrain.harness.systems.support import declares, find_client_command
 from splitbrain.harness.workloads import WORKLOADS
@@ -104,6 +105,17 @@ class ComposeSystem(System):
             return ""
         contents = [file.read_bytes() for file in cls.project.files]
         return repr((*contents, cls.project.find_variables()))
+
+    @classmethod
+    def _list_helper_services(cls, only_separable: bool) -> Sequence[str]:
+        if cls.project is None:
+            return []
+        services = cls.project.services
+        spared = {*cls.nodes, *list_jobs(cls), *_list_client_services(cls)}
+        if only_separable:
+            spared.update(cls.reachable, (name for name in services if "network_mode" in services[name]))
+        replicas = name_replicas(services, cls.nodes)
+        return [name for service in services if service not in spared for name in replicas[service]]
 
     def _add_deployed_values(self, inventory: Inventory) -> None:
         if self.project is not None:
@@ -244,6 +256,8 @@ def _validate_nodes(cls: type[ComposeSystem], where: str) -> None:
 
 
 def _validate_helpers(cls: type[ComposeSystem], where: str) -> None:
+    if find_helpers(cls):
+        raise UsageError(f"--system {cls.name}: its helpers are services of the Compose file; remove `helpers`")
     jobs = cls.jobs or ()
     for key, names in (("jobs", jobs), ("reachable", cls.reachable)):
         if isinstance(names, str) or set(names) & set(cls.nodes):

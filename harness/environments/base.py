@@ -6,7 +6,8 @@
     FaultActions  fault injection, repair   faults
     Machines      setup, teardown, logs     the runner
     Programs      files, roles, upgrades    faults, if the nodes are programs
-    Deployment    helper services           faults and the runner, if a team's own project is tested
+    Helpers       services that nodes use   faults, if the system has helpers
+    Deployment    a project's own start     the runner, if a team's own project is tested
 
 The first two are in `nodes.runtime`. Most extend `Runtime`, because any interaction with a node involves waiting.
 Code takes the smallest interface that it needs; only the runner and the live cluster take an `Environment`.
@@ -120,6 +121,66 @@ class Shutdown(NamedTuple):
     was_killed: bool = False
 
 
+class HelperProcess(ABC):
+    """The process of one helper. Every method may raise `EnvironmentFailure`."""
+
+    @abstractmethod
+    async def start(self) -> None:
+        """Start the helper on its existing data, unless it is running."""
+
+    @abstractmethod
+    async def kill(self) -> bool:
+        """SIGKILL the helper. Return whether it was running."""
+
+    @abstractmethod
+    async def pause(self) -> None:
+        """SIGSTOP the helper, if it is running."""
+
+    @abstractmethod
+    async def resume(self) -> None:
+        """SIGCONT the helper, if it is paused."""
+
+    @abstractmethod
+    async def sample(self) -> ProcessSample:
+        """Return whether the helper is running, and whether it is paused."""
+
+    @abstractmethod
+    async def is_ready(self) -> bool:
+        """Return whether the helper can serve requests, as far as that can be told."""
+
+
+class Helpers(ABC):
+    """The helpers of a run: services that the nodes use, and that are not under test. See `FaultActions` for errors."""
+
+    @abstractmethod
+    def list_separable(self) -> tuple[str, ...]:
+        """Return the helpers that a network fault can separate from the nodes."""
+
+    @abstractmethod
+    async def list_dependencies(self, node: Node) -> Sequence[Dependency]:
+        """Return the helpers on which the node depends. One that only connects to the node is not among them."""
+
+    @abstractmethod
+    async def cut(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
+        """Drop the packets from the helpers to exactly the `deaf` nodes, and from exactly the `mute` ones to them."""
+
+    @abstractmethod
+    async def shape(self, helper: str, traffic: Mapping[Node, Traffic]) -> None:
+        """Do what `FaultActions.shape` does, but to the packets from the helper. Either call replaces the other."""
+
+    @abstractmethod
+    def find_process(self, helper: str) -> HelperProcess:
+        """Return the helper's process. To kill it or to start it, use the methods below."""
+
+    @abstractmethod
+    async def kill(self, helper: str) -> bool:
+        """Kill the helper, whose absence is then no failure of the environment. Return whether it was running."""
+
+    @abstractmethod
+    async def start(self, helper: str) -> None:
+        """Start a helper that was killed."""
+
+
 class FaultActions(Runtime):
     """The primitives that inject and undo faults. Every action may raise `EnvironmentFailure`.
 
@@ -130,6 +191,8 @@ class FaultActions(Runtime):
     nodes: tuple[Node, ...]
     capabilities: frozenset[Capability]
     """The faults that can be injected. Final after `Machines.setup`, which removes those that the machines lack."""
+    helpers: Helpers | None = None
+    """None if the system has no helpers."""
 
     async def find_obstacles(self) -> Mapping[str, str]:
         """Return the capabilities, and the kinds such as `disk:full`, that do not work here, each with the reason."""
@@ -304,7 +367,7 @@ class Machines(Runtime):
         """Have the layers forget the start: no clock was read and, without `first_start_watch`, all is durable."""
 
     async def find_layer_failure(self, needs_disk: bool = False) -> str | None:
-        """Return how the disk or clock layer has failed, so that the run says nothing about the system; else None.
+        """Return how a layer or a helper has failed, so that the run says nothing about the system; else None.
 
         At the end of a run, `needs_disk` also asks whether the disk faults could reach the system at all.
         """
@@ -451,18 +514,6 @@ class Programs(ABC):
 
 class Deployment(ABC):
     """What applies only if the nodes are services of a team's project, which has other services too: the helpers."""
-
-    @abstractmethod
-    def list_helpers(self) -> tuple[str, ...]:
-        """Return the helpers that a partition can separate from nodes."""
-
-    @abstractmethod
-    async def cut_helpers(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
-        """Drop the packets from the helpers to exactly the `deaf` nodes, and from exactly the `mute` ones to them."""
-
-    @abstractmethod
-    async def list_dependencies(self, node: Node) -> Sequence[Dependency]:
-        """Return the helpers on which the node depends. One that only connects to the node is not among them."""
 
     @abstractmethod
     def take_startup_exits(self) -> Sequence[tuple[Node, ProcessExit]]:

@@ -7,7 +7,7 @@ import math
 import os
 import posixpath
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from subprocess import CalledProcessError, CompletedProcess
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -37,6 +37,7 @@ SHUTDOWN_TIMEOUT_S: Final = 10.0
 
 _RUNNER = "_runner"
 _CONTROL = "_control"
+_HELPERS = "_helpers"
 
 _MAX_OUTPUT_CHARACTERS = 300
 
@@ -61,6 +62,11 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
     def joins(self) -> bool:
         """Whether the node's member is added to a running cluster, instead of being one of its founders."""
         return bool(self.member)
+
+    @property
+    def helpers(self) -> Mapping[str, NodeLocation]:
+        """The location of each of the adapter's `helpers`, by name."""
+        return cast("Mapping[str, NodeLocation]", vars(self).get(_HELPERS, {}))
 
     @property
     def probe_port(self) -> int:
@@ -191,6 +197,13 @@ def attach_runner(location: NodeLocation, runner: CommandRunner) -> NodeLocation
     """Return a copy of the location whose `run` uses the runner."""
     copy = msgspec.structs.replace(location)
     vars(copy)[_RUNNER] = runner  # not a field, so that equality, hashing and JSON ignore it
+    return copy
+
+
+def attach_helpers(location: NodeLocation, helpers: Mapping[str, NodeLocation]) -> NodeLocation:
+    """Return a copy of the location that knows where the helpers are."""
+    copy = msgspec.structs.replace(location)
+    vars(copy).update(vars(location), **{_HELPERS: helpers})
     return copy
 
 

@@ -25,6 +25,7 @@ from splitbrain.harness.run.faults import require_engine_support, select_run_fau
 from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simulated_program
+from splitbrain.harness.systems.helpers import find_helpers
 from splitbrain.harness.systems.support import declares
 
 if TYPE_CHECKING:
@@ -159,10 +160,14 @@ def require_possible(test: Test, is_compose_smoke_test: bool = False) -> None:
 
 
 def _require_environment(test: Test) -> None:
-    """Raise `UsageError` if the test's Compose file or client process is impossible in its environment."""
+    """Raise `UsageError` if the test's Compose file, helpers or client process are impossible in its environment."""
     if test.fixed_nodes and test.environment != "docker":
         reason = why_unavailable(ENVIRONMENTS["docker"]) or f"use --env docker instead of {test.environment}"
         raise UsageError(f"{test.system}: a Compose project needs Docker: {reason}")
+    if find_helpers(test.system_class) and test.environment not in ("local", "docker"):
+        raise UsageError(
+            f"--env {test.environment}: it cannot run the helpers of {test.system}; choose local or docker"
+        )
     if test.environment == "sim" and test.client_command is not None:
         raise UsageError("--env sim: a client process needs real nodes; choose docker, local, ssh or attach")
 

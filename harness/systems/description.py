@@ -12,9 +12,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal
 
-from splitbrain.harness.nodes.location import SERVICE_PORT, NodeLocation
+from splitbrain.harness.nodes.location import SERVICE_PORT, NodeLocation, attach_helpers
 from splitbrain.harness.systems import commands
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.helpers import find_helpers
 
 Addresses = Literal["reserved", "loopback"] | tuple[str, ...]
 """The addresses of an imaginary cluster.
@@ -62,10 +63,14 @@ def describe_nodes(
     system: System, names: Sequence[str], root: str | Path, addresses: Addresses = "reserved", python: str = "python3"
 ) -> list[NodeDescription]:
     """Return the nodes of an imaginary cluster. Each has the directory `root/NAME`, which is not created."""
+    helpers = {}
+    for index, (name, helper) in enumerate(find_helpers(system).items(), start=len(names)):
+        address, _ = _choose_endpoint("reserved", index, helper.port)
+        helpers[name] = NodeLocation(name, address, helper.port, str(Path(root, name)), python)
     cluster = []
     for index, name in enumerate(names):
         address, port = _choose_endpoint(addresses, index, _find_port(system, name))
-        cluster.append(NodeLocation(name, address, port, str(Path(root, name)), python))
+        cluster.append(attach_helpers(NodeLocation(name, address, port, str(Path(root, name)), python), helpers))
     return [NodeDescription(system, location, cluster) for location in cluster]
 
 

@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.checks import Check as Check
     from splitbrain.harness.systems.faults import Fault as Fault
     from splitbrain.harness.systems.faults import SkipFault as SkipFault
+    from splitbrain.harness.systems.helpers import Helper as Helper
     from splitbrain.harness.testing.assertions import assert_linearizable as assert_linearizable
     from splitbrain.harness.testing.recorder import Recorder as Recorder
     from splitbrain.harness.testing.run import Run as Run
@@ -82,6 +83,7 @@ _MODULES = {
     "harness.clients.base": ("Definite", "Indefinite", "Mismatch", "Versioned"),
     "harness.systems.checks": ("Check",),
     "harness.systems.faults": ("Fault", "SkipFault"),
+    "harness.systems.helpers": ("Helper",),
     "harness.testing.assertions": ("assert_linearizable",),
     "harness.testing.recorder": ("Recorder",),
     "harness.testing.run": ("Run", "simulate"),

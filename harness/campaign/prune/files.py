@@ -203,7 +203,7 @@ def _list_generated_node_files(run: Path, names: Collection[str]) -> list[Path]:
     """Return the generated paths in and including the nodes' directories. `names` are the run directory's entries."""
     test = read_test(run)
     if isinstance(test.nodes, list):
-        nodes = [name for name in names if name in (*test.nodes, store.HELPER_LOGS)]
+        nodes = [name for name in names if name in (*test.nodes, store.HELPER_LOGS, store.HELPER_DIRECTORIES)]
     else:
         nodes = [name for name in names if re.fullmatch(r"n\d+", name) and store.HISTORY in names]
     present = list_node_files(run, nodes)

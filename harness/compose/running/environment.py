@@ -30,7 +30,7 @@ from splitbrain.harness.compose.running import calls
 from splitbrain.harness.compose.running.clients import ServiceClients
 from splitbrain.harness.compose.running.containers import ServiceContainers
 from splitbrain.harness.compose.running.data import NodeData
-from splitbrain.harness.compose.running.helpers import HelperDependencies
+from splitbrain.harness.compose.running.helpers import HelperDependencies, ProjectHelpers
 from splitbrain.harness.compose.running.images import ensure_images
 from splitbrain.harness.compose.running.lasting import LastingHelpers
 from splitbrain.harness.compose.running.ports import watch_published_ports
@@ -41,7 +41,6 @@ from splitbrain.harness.compose.running.viewers import Viewers
 from splitbrain.harness.compose.system import ComposeSystem, list_jobs
 from splitbrain.harness.environments.base import (
     Capability,
-    Dependency,
     Deployment,
     Doubt,
     Node,
@@ -58,7 +57,6 @@ from splitbrain.harness.environments.docker.variables import override_variables
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.timeouts import describe_setting
-from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.commands import ask_adapter
 
 _COMPOSE_TIMEOUT_S = 300.0
@@ -144,6 +142,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             get_addresses=lambda: self._addresses,
             list_neighbours=self.containers.list_neighbours,
         )
+        self.helpers = ProjectHelpers(self._engine, self.containers, self._dependencies, self._readiness.exited_helpers)
 
     def _choose_client_service(self) -> str | None:
         """Return the replica in which the clients run; None if they run on this machine."""
@@ -562,20 +561,6 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             return use
         endpoints = await self._call_agent(node, "list_other_endpoints")
         return PortUse((), msgspec.convert(endpoints, tuple[str, ...]))
-
-    def list_helpers(self) -> tuple[str, ...]:
-        running = self.containers.helpers.keys() - self._readiness.exited_helpers
-        return tuple(name for name in self._dependencies.list_separable() if name in running)
-
-    async def cut_helpers(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
-        known = self._addresses
-        if unknown := {*helpers} - known.keys():
-            raise EnvironmentFailure(f"the project has no helper {short(min(unknown))}")
-        addresses = sorted({known[name] for name in helpers})
-        await self._filters.cut_helpers(addresses, deaf, mute)
-
-    async def list_dependencies(self, node: Node) -> Sequence[Dependency]:
-        return await self._dependencies.list_of_node(node)
 
     async def cut_clients(self, nodes: Iterable[Node]) -> None:
         await self._filters.cut_clients(nodes, self._dependencies.list_addresses())

@@ -1,4 +1,4 @@
-"""Which helpers the nodes and the clients depend on, by the Compose file and by their traffic.
+"""The helpers of a project, and which of them the nodes and the clients depend on, by the file and by their traffic.
 
 Only such a helper can prove a fault or excuse a failure. Adding a metrics scraper must not change a verdict.
 """
@@ -9,9 +9,55 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from dataclasses import dataclass, field
 
 from splitbrain.harness.compose.model.program import Model
-from splitbrain.harness.environments.base import Dependency, Node
+from splitbrain.harness.compose.running.containers import ServiceContainers
+from splitbrain.harness.environments.base import Dependency, HelperProcess, Node
+from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.helpers import HelperContainer
 from splitbrain.harness.environments.real.filters import NodeFilters
+from splitbrain.harness.environments.real.helpers import FilteredHelpers
 from splitbrain.harness.environments.real.tasks import gather_all
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.safety.escape import short
+
+
+class ProjectHelpers(FilteredHelpers):
+    """The helpers as faults see them. `exited` has the helpers that have exited while the cluster formed."""
+
+    def __init__(
+        self,
+        engine: DockerEngine,
+        containers: ServiceContainers,
+        dependencies: HelperDependencies,
+        exited: Collection[str],
+    ) -> None:
+        super().__init__(dependencies.filters, dependencies.get_addresses)
+        self._engine = engine
+        self._containers = containers
+        self._dependencies = dependencies
+        self._exited = exited
+
+    def list_separable(self) -> tuple[str, ...]:
+        running = self._containers.helpers.keys() - self._exited
+        return tuple(name for name in self._dependencies.list_separable() if name in running)
+
+    async def list_dependencies(self, node: Node) -> Sequence[Dependency]:
+        return await self._dependencies.list_of_node(node)
+
+    def find_process(self, helper: str) -> HelperProcess:
+        if helper not in self._containers.helpers:
+            raise EnvironmentFailure(f"the project has no helper {short(helper)}")
+        return _Service(helper, self._engine, self._containers)
+
+
+class _Service(HelperContainer):
+    def __init__(self, name: str, engine: DockerEngine, containers: ServiceContainers) -> None:
+        super().__init__(name, engine, containers.find(name))
+        self._containers = containers
+
+    async def is_ready(self) -> bool:
+        """Only a health check can tell that a running service is not ready."""
+        state = await self._containers.inspect(self.name)
+        return state.exit_code is None and state.is_healthy is not False
 
 
 @dataclass

@@ -53,7 +53,7 @@ class EngineEnvironment(AgentEnvironment, Forwarding):
         return self._endpoints[node]
 
     def own_location(self, node: Node) -> NodeLocation:
-        return self._with_runner(self._locations[node])
+        return self._locate(node)
 
     async def is_forwarded_in_vain(self, node: Node) -> bool:
         return self._is_published(node) and not await self._call_agent(node, "is_port_open")

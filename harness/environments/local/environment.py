@@ -25,12 +25,14 @@ from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.local import mounts, namespaces, staging, users
 from splitbrain.harness.environments.local.network import NodeNetworks
 from splitbrain.harness.environments.real.environment import AgentEnvironment
+from splitbrain.harness.environments.real.helpers import HelperProgram
 from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread, run_program
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE, TEARDOWN
+from splitbrain.harness.store import HELPER_DIRECTORIES
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import read_setup_commands, read_start_commands
 
@@ -88,9 +90,12 @@ class LocalEnvironment(AgentEnvironment):
             )
         await self.reclaim_unrecorded(self.say)
         self._networks = await self._create_networks()
-        root = await asyncio.to_thread(self._prepare_directories)
-        for node, address in zip(self.nodes, self._networks.addresses, strict=True):
-            self._locations[node] = NodeLocation(node, address, self._system.port, str(root / node), sys.executable)
+        directories = await asyncio.to_thread(self._prepare_directories)
+        for name, address in zip(self._machine_names, self._networks.addresses, strict=True):
+            helper = self._listed_helpers.get(name)
+            port = helper.port if helper else self._system.port
+            locations = self._helper_locations if helper else self._locations
+            locations[name] = NodeLocation(name, address, port, str(directories[name]), sys.executable)
         self._require_programs()
         if self._disk_megabytes is not None:
             await gather_all(
@@ -98,8 +103,9 @@ class LocalEnvironment(AgentEnvironment):
             )
         if self._clocks.uses_faketime:
             await self._mount_disk(_SHARED_MEMORY, _SHARED_MEGABYTES)
-        await gather_all(map(self._create_private_tmp, self.nodes))
+        await gather_all(map(self._create_private_tmp, self._machine_names))
         await self._connect_agents()
+        await self._start_helpers()
         await self._layers.install()
         if self._layers.has_disk:
             await gather_all(map(self._share_disk, self.nodes))
@@ -113,23 +119,35 @@ class LocalEnvironment(AgentEnvironment):
         location, locations = self._adapter_arguments(self.nodes[0])
         setup = read_setup_commands(self._system, location, locations)
         for program, *_ in setup[:1] or read_start_commands(self._system, location, locations).values():
-            if shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{location.directory}") is None:
-                packages = " ".join(self._system.packages)
-                hint = f": install it; Debian has it in {packages}" if packages else ""
-                raise UsageError(f"--system {self._system.name}: {program} is not installed{hint}")
+            self._require_program(program, location.directory)
+
+    def _require_program(self, program: str, directory: str, path: str | None = None) -> None:
+        if shutil.which(program, path=f"{path or os.environ.get('PATH', os.defpath)}:{directory}") is None:
+            packages = " ".join(self._system.packages)
+            hint = f": install it; Debian has it in {packages}" if packages else ""
+            raise UsageError(f"--system {self._system.name}: {program} is not installed{hint}")
+
+    async def _create_helper_program(self, name: str, command: list[str]) -> HelperProgram:
+        helper = self._listed_helpers[name]
+        if not command:
+            raise UsageError(f"--system {self._system.name}: the helper {name} has only an image; use --env docker")
+        if not helper.setup_commands and "/" not in command[0]:
+            self._require_program(command[0], self._machines[name].directory, helper.variables.get("PATH"))
+        await self._show_machine_tmp(name)
+        return await super()._create_helper_program(name, command)
 
     async def _create_networks(self) -> NodeNetworks:
         """Create a network namespace for each node, joined by a bridge. Raises `UsageError` if the kernel refuses."""
         try:
             return await run_in_thread(
-                "networks", lambda: NodeNetworks(len(self.nodes)), Deadline(_NAMESPACE_TIMEOUT_S)
+                "networks", lambda: NodeNetworks(len(self._machine_names)), Deadline(_NAMESPACE_TIMEOUT_S)
             )
         except OSError as error:
             reason = f"the kernel provides no bridge with {len(self.nodes)} network namespaces ({error.strerror})"
             raise UsageError(f"{reason}: load its modules bridge and veth, or choose another environment") from error
 
-    def _prepare_directories(self) -> Path:
-        """Create the nodes' directories, in a scratch directory if none was given. Return where nodes see them.
+    def _prepare_directories(self) -> dict[str, Path]:
+        """Create the machines' directories, in a scratch directory if none was given. Return where each sees its own.
 
         A program that switches to another user could not reach a directory below a private one, such as /root. If
         `mounts.mount_aliases` finds no place for an alias, `--store` must name a directory that all users can reach.
@@ -139,7 +157,7 @@ class LocalEnvironment(AgentEnvironment):
             root = self._scratch.path
         else:
             root = self._directory.resolve()
-        directories = [root / node for node in self.nodes]
+        directories = self._list_directories(root)
         # The built-in Raft never switches.
         may_switch_user = users.has_other_users() and not self._system.supports_simulation
         try:
@@ -151,7 +169,11 @@ class LocalEnvironment(AgentEnvironment):
                 self._aliases = mounts.mount_aliases(directories)
         except OSError as error:
             raise EnvironmentFailure(f"cannot prepare the nodes' directories in {root}: {error.strerror}") from error
-        return self._aliases or root
+        return {path.name: self._aliases / path.name if self._aliases else path for path in directories}
+
+    def _list_directories(self, root: Path) -> list[Path]:
+        of_helpers = [root / HELPER_DIRECTORIES / name for name in self._listed_helpers]
+        return [*(root / node for node in self.nodes), *of_helpers]
 
     async def _create_private_tmp(self, node: Node) -> None:
         """Create the node's mount namespace. It copies the current mounts, so all others must exist already."""
@@ -179,13 +201,13 @@ class LocalEnvironment(AgentEnvironment):
         return await super()._execute(node, command, stdin, timeout_s)
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
-        log = Path(self._locations[node].directory, "agent.log")
+        log = Path(self._machines[node].directory, "agent.log")
         return await asyncio.to_thread(PipeChannel, [*self._command_prefix(node), *command], log)
 
     def _command_prefix(self, node: Node) -> list[str]:
         """Return the words that run a command in the node's namespaces."""
         assert self._networks is not None
-        network = self._networks.command_prefix(self._locations[node].address)
+        network = self._networks.command_prefix(self._machines[node].address)
         return [*network, *self._private_tmps[node].command_prefix()]
 
     async def _mount_disk(self, data: str, megabytes: int) -> None:
@@ -219,8 +241,8 @@ class LocalEnvironment(AgentEnvironment):
         await self.reclaim(self.cleanup_record(), self.say)
 
     def _kept_directories(self) -> list[str]:
-        """Return the directories of the nodes, if they stay after the run."""
-        return [] if self._directory is None else [str(self._directory.resolve() / node) for node in self.nodes]
+        """Return the directories of the nodes and the helpers, if they stay after the run."""
+        return [] if self._directory is None else [*map(str, self._list_directories(self._directory.resolve()))]
 
     async def teardown(self) -> bool:
         await self._begin_teardown()
@@ -262,7 +284,8 @@ class LocalEnvironment(AgentEnvironment):
 
     async def fetch(self, directory: Path) -> None:
         """See `Machines.fetch`. Usually the files have been in the right place from the start."""
-        for node in self._links:  # a node without an agent was never started
+        await self._adapter_helpers.save_logs(directory)
+        for node in self._list_connected_nodes():
             location = self._locations[node]
             (directory / node).mkdir(parents=True, exist_ok=True)
             for source in (Path(location.directory, name) for name in self._system.logs):

@@ -11,6 +11,7 @@ import secrets
 import subprocess
 import threading
 from abc import abstractmethod
+from collections import ChainMap
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
@@ -47,6 +48,7 @@ from splitbrain.harness.environments.real.connectivity import Connectivity
 from splitbrain.harness.environments.real.data import NodeDataFiles
 from splitbrain.harness.environments.real.evidence import read_log_times, read_observation
 from splitbrain.harness.environments.real.filters import NodeFilters
+from splitbrain.harness.environments.real.helpers import AdapterHelpers, AgentProgram, HelperProgram
 from splitbrain.harness.environments.real.layers import NodeLayers
 from splitbrain.harness.environments.real.network import connect
 from splitbrain.harness.environments.real.rpc import AgentLink, Channel
@@ -57,7 +59,13 @@ from splitbrain.harness.environments.real.transfer import FileTransfer
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
-from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation, attach_runner, next_member_name
+from splitbrain.harness.nodes.location import (
+    SHUTDOWN_TIMEOUT_S,
+    NodeLocation,
+    attach_helpers,
+    attach_runner,
+    next_member_name,
+)
 from splitbrain.harness.nodes.runtime import Connection
 from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.safety.escape import short
@@ -74,7 +82,8 @@ from splitbrain.harness.systems.commands import (
     read_upgraded_commands,
 )
 from splitbrain.harness.systems.fault_methods import FaultMethods
-from splitbrain.harness.systems.run_state import create_random
+from splitbrain.harness.systems.helpers import find_helpers, read_command
+from splitbrain.harness.systems.run_state import create_random, get_run_state
 from splitbrain.harness.systems.support import changes_singly
 
 CHAIN_PREFIX = "SB"
@@ -134,9 +143,16 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         self._fault_methods = FaultMethods(self, system)
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
+        self._helper_locations: dict[str, NodeLocation] = {}
+        self._machines = ChainMap(self._locations, self._helper_locations)
+        """The locations of the nodes and of the adapter's helpers, which all have an agent."""
         self._links: dict[Node, AgentLink] = {}
         self._filters = NodeFilters(self.nodes, self._locations, self._call_agent, system)
         self._transfer = FileTransfer(self._call_agent)
+        self._listed_helpers = find_helpers(system)
+        self._machine_names = (*self.nodes, *self._listed_helpers)
+        self._adapter_helpers = AdapterHelpers(self, self._filters, self._get_helper_addresses, self._transfer)
+        self.helpers = self._adapter_helpers if self._listed_helpers else None
         self._connectivity = Connectivity(self, self.nodes, self._locations, self._call_agent)
         self._data_files = NodeDataFiles(self._call_agent, self._layers.spared)
         self._subscriptions = Subscriptions(self, self.nodes, self._call_agent)
@@ -155,7 +171,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
         Also queries the nodes' addresses and, if it is used, finds libfaketime. Raises `UsageError` if that is missing.
         """
-        for node in self.nodes:
+        for node in self._machine_names:
             self._links[node] = AgentLink(
                 node, partial(self._open_channel, node, self._agent_command(node)), self.attempts
             )
@@ -209,12 +225,12 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         return bool(result.status)
 
     def _agent_command(self, node: Node) -> list[str]:
-        location = self._locations[node]
+        location = self._machines[node]
         return [
             *(location.python, "-P", "-m", "splitbrain.harness.agent", "--directory", location.directory),
             *("--prefix", self._chain_prefix(node), "--control-port", str(self._control_port(node))),
             *("--address", location.address, "--port", str(location.port), "--probe-port", str(location.probe_port)),
-            *("--queue-number", str(_FIRST_QUEUE + self.nodes.index(node))),
+            *("--queue-number", str(_FIRST_QUEUE + self._machine_names.index(node))),
         ]
 
     def _chain_prefix(self, node: Node) -> str:
@@ -227,19 +243,28 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     def address(self, node: Node) -> tuple[str, int]:
         """Return the host and port at which the harness reaches the node."""
-        return self._locations[node].address, self._locations[node].port
+        return self._machines[node].address, self._machines[node].port
 
     def location(self, node: Node) -> NodeLocation:
-        host, port = self.address(node)
-        return self._with_runner(replace(self._locations[node], address=host, port=port))
+        return self._locate(node, self._find_reachable_location)
 
-    def _with_runner(self, location: NodeLocation) -> NodeLocation:
-        return attach_runner(location, partial(self._run_command, location.name))
+    def _find_reachable_location(self, name: str) -> NodeLocation:
+        host, port = self.address(name)
+        return replace(self._machines[name], address=host, port=port)
+
+    def _locate(self, name: str, find: Callable[[str], NodeLocation] | None = None) -> NodeLocation:
+        """Return a location as an adapter gets it. By default, it has the addresses that the nodes use."""
+        locate = find or self._machines.__getitem__
+
+        def with_runner(machine: str) -> NodeLocation:
+            return attach_runner(locate(machine), partial(self._run_command, machine))
+
+        return attach_helpers(with_runner(name), {helper: with_runner(helper) for helper in self._helper_locations})
 
     def _adapter_arguments(self, node: Node) -> tuple[NodeLocation, list[NodeLocation]]:
         """Return `node` and `nodes` for the methods that describe a node, with the addresses that peers use."""
         # Not in the order of `_locations`, which is that in which the machines became ready.
-        locations = {name: self._with_runner(self._locations[name]) for name in self.nodes}
+        locations = {name: self._locate(name) for name in self.nodes}
         return locations[node], list(locations.values())
 
     async def connect(self, node: Node, timeout_s: float) -> Connection:
@@ -294,6 +319,25 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         if verb == "capabilities":  # the first reply, which is slow when many containers start at the same time
             return await link.call(verb, arguments, _FIRST_REPLY_TIMEOUT_S)
         return await link.call(verb, arguments)
+
+    # -- helpers
+
+    def _get_helper_addresses(self) -> dict[str, str]:
+        return {name: location.address for name, location in self._helper_locations.items()}
+
+    async def _start_helpers(self) -> None:
+        """Start the adapter's helpers in order, each when the one before it is ready."""
+        answers = get_run_state(self._system).answers
+        for name, helper in self._listed_helpers.items():
+            command = read_command(self._system.name, helper, self._locate(name))
+            answers.note("commands", [command, *helper.setup_commands])  # so that secrets among them are hidden
+            answers.note("variables", helper.variables)
+            answers.note("files", helper.files)
+            program = await self._create_helper_program(name, command)
+            await self._adapter_helpers.set_up(program, self._system.startup_timeout_s)
+
+    async def _create_helper_program(self, name: str, command: list[str]) -> HelperProgram:
+        return AgentProgram(name, self._listed_helpers[name], command, self._call_agent, self)
 
     # -- processes
 
@@ -376,7 +420,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
                 f"--system {self._system.name}: `node.run` cannot be called from a method that describes a node, such "
                 "as `command` or `files`: use `setup_commands` or `form`"
             )
-        execute = partial(self._execute, node, command, stdin, timeout_s)
+        helper = self._adapter_helpers.programs.get(node)
+        execute = partial(helper.execute if helper else partial(self._execute, node), command, stdin, timeout_s)
         result = self._call_from_thread(execute, timeout_s + choose_bound_s(MARGIN_S))
         if result.status is None:
             raise subprocess.TimeoutExpired(command, timeout_s, result.stdout, result.stderr)
@@ -434,7 +479,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         await self._layers.sync_baseline()
 
     async def find_layer_failure(self, needs_disk: bool = False) -> str | None:
-        return await self._layers.find_failure(needs_disk)
+        return await self._adapter_helpers.find_failure() or await self._layers.find_failure(needs_disk)
 
     async def describe_stray_data(self) -> str | None:
         return await self._layers.describe_stray_data()
@@ -532,7 +577,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             await self._transfer.write_bytes(node, name, data)
 
     async def fetch(self, directory: Path) -> None:
-        for node in self._links:  # a node without an agent was never started
+        await self._adapter_helpers.save_logs(directory)
+        for node in self._list_connected_nodes():
             (directory / node).mkdir(parents=True, exist_ok=True)
             for name in self._system.logs:
                 try:
@@ -540,6 +586,10 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
                 except (EnvironmentFailure, OSError) as error:
                     self.warnings.add(EVIDENCE, f"{node}: no {name}: {error}", EVIDENCE_ADVICE)
             await self._fetch_times(node, directory)
+
+    def _list_connected_nodes(self) -> list[Node]:
+        """Return the nodes that have an agent. The others were never started."""
+        return [node for node in self.nodes if node in self._links]
 
     async def _fetch_times(self, node: Node, directory: Path) -> None:
         with suppress(EnvironmentFailure):  # without them, reports fall back on the samples of the node's status

@@ -118,11 +118,11 @@ class NodeFilters:
         reply = await self._call_agent(node, "count_by_address")
         return msgspec.convert(reply, tuple[_CountsByKind, _CountsByKind])
 
-    async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
-        """Disturb the packets that these nodes receive from their peers."""
+    async def shape(self, traffic: Mapping[Node, Traffic], helpers: Sequence[str] = ()) -> None:
+        """Disturb the packets that these nodes receive from their peers, or from the addresses `helpers` instead."""
         requests = {}
         for node, shaping in traffic.items():
-            sources = [location.address for peer, location in self._locations.items() if peer != node]
+            sources = [*helpers] or [location.address for peer, location in self._locations.items() if peer != node]
             seed = create_random(self._system, f"packets/{node}").getrandbits(32)  # a new one would restart the filter
             arguments = {"sources": sources, "traffic": dataclasses.asdict(shaping), "seed": seed}
             requests[node] = _Request("shape", arguments, timed=False)

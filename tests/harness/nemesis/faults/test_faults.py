@@ -204,6 +204,7 @@ class RecordingEnvironment:
 def done_by(step):
     """Return what `step(cluster)` does."""
     environment = RecordingEnvironment()
+    environment.helpers = None
     with pytest.raises(StopIteration):
         step(Cluster(environment, System())).send(None)
     return environment.done
