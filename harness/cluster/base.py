@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 
 import msgspec
 
+from splitbrain.harness.agent.measurements import ProcessSample
 from splitbrain.harness.cluster.custom_faults import CustomFaults
 from splitbrain.harness.cluster.damage import PATIENCE_S, DamagedNodes
 from splitbrain.harness.cluster.exits import quote_exit
@@ -47,7 +48,7 @@ class ClusterObservation(msgspec.Struct, frozen=True):
 
     `nodes` has the environment's observation of each node. `statuses` has the reports of the nodes that were asked and
     answered. `heard` has the links on which a probe arrived. `members` is `Members.joined_nodes`, and
-    `pending_members` is `Members.pending`.
+    `pending_members` is `Members.pending`. `helpers` has the helpers whose processes a fault has hit.
     """
 
     time_ns: int
@@ -56,6 +57,7 @@ class ClusterObservation(msgspec.Struct, frozen=True):
     heard: frozenset[Pair] = frozenset()
     members: frozenset[Node] | None = None
     pending_members: Mapping[Node, str] = {}
+    helpers: Mapping[str, ProcessSample] = {}
 
     @property
     def leaders(self) -> tuple[Node, ...]:
@@ -99,7 +101,8 @@ class Cluster(LiveNodes):
             node for node, observation in nodes.items() if observation.pid is not None and not observation.paused
         ]
         statuses = await self.statuses([node for node in running if asked is None or node in asked])
-        return ClusterObservation(environment.now_ns(), nodes, statuses, members=members, pending_members=pending)
+        helpers = await self.helpers.sample_processes()
+        return ClusterObservation(environment.now_ns(), nodes, statuses, frozenset(), members, pending, helpers)
 
     async def form(self, limit_s: float, diagnose: Callable[[str], Awaitable[str | None]] | None = None) -> str | None:
         """Join the started nodes into a cluster, and wait until it is healthy. Return the problem, or None on success.

@@ -1,113 +1,207 @@
-"""Cut nodes off from the helper services of a deployment, and let them exit for that reason.
+"""Take helpers away from the nodes, and let the nodes exit for that reason.
 
 Many programs exit by design when they lose their coordination service, and rely on being started again. But a node
 may also connect to a helper just to push metrics. So only a declared dependency excuses an exit, or even an abort or a
-panic. Any other connection is a reason for doubt, and explains no crash.
+panic. Any other connection is a reason for doubt, and explains no crash. Nothing here excuses a wrong answer.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
 
+from splitbrain.harness.agent.measurements import ProcessSample
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.cluster.ledger import DELIBERATE_SIGNALS, EXITS
 from splitbrain.harness.cluster.membership import Members
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Helpers, Node
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.timeouts import describe_setting
 
-_HEALED = "the partition is healed"
 _AFTERMATH_S = 2.0
-"""How long after the heal a node may still exit, because a request times out or it learns of its expired session."""
+"""How long after an outage a node may still exit, because a request times out or it learns of its expired session."""
 _POLL_S = 0.2
 
 
+class Outage(NamedTuple):
+    """A way in which nodes lose a helper. `reason` has a place for the helper's name, and `until` is its end.
+
+    If the outage `breaks_connections`, an idle node notices that only with its next request. The node's excuse then
+    lasts until it has served a client, but at most for the recovery timeout.
+    """
+
+    reason: str
+    until: str
+    breaks_connections: bool = True
+
+
+PARTITION: Final = Outage("it was cut off from the helper {}", "the partition is healed", breaks_connections=False)
+BROKEN_LINK: Final = Outage("its connection to the helper {} was broken", "it has noticed the broken connection")
+_KILL = Outage("the helper {} was killed", "the helper is back")
+_PAUSE = Outage("the helper {} was paused", "the helper is resumed", breaks_connections=False)
+_SHAPING = Outage("the packets from the helper {} were disturbed", "packets flow normally", breaks_connections=False)
+
+
+class _Excused(NamedTuple):
+    """A node in an outage: how often it had exited before, and the reason of its excuse or doubt about each helper."""
+
+    exit_count: int
+    reasons: Mapping[str, str]
+
+
 class HelperLinks:
-    """The links between the nodes and the helpers."""
+    """The links between the nodes and the helpers, if the system has any. Methods raise `EnvironmentFailure`."""
 
     def __init__(self, nodes: LiveNodes, members: Members) -> None:
         self._nodes = nodes
         self._members = members
-        self._exit_counts: dict[Node, int] = {}
-        """How often each node that is cut off had exited before."""
-        self._reasons: dict[Node, dict[str, str]] = {}
-        """For each node that is cut off, the reason of its excuse or doubt about each helper."""
-        self._revivals = 0
+        self._excused: dict[Outage, dict[Node, _Excused]] = {}
+        self._targeted: set[str] = set()
+        """The helpers whose processes a fault has hit. Only these helpers are observed."""
+        self._unsettled_count = 0
+        """How many nodes have had an outage, or have exited because of one, in the last `_AFTERMATH_S`."""
 
     @property
-    def _deployment(self) -> Helpers | None:
-        return self._nodes.environment.helpers
+    def _helpers(self) -> Helpers:
+        environment = self._nodes.environment
+        if environment.helpers is None:
+            raise EnvironmentFailure(f"the nodes of {environment.name} have no helpers")
+        return environment.helpers
 
     @property
     def names(self) -> tuple[str, ...]:
-        return self._deployment.list_separable() if self._deployment else ()
+        """The helpers that a network fault can separate from the nodes."""
+        return self._helpers.list_separable() if self._nodes.environment.helpers else ()
+
+    async def sample_processes(self) -> dict[str, ProcessSample]:
+        return {name: await self._helpers.find_process(name).sample() for name in sorted(self._targeted)}
+
+    # -- the network
 
     async def cut(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
         """See `Helpers.cut`."""
-        deployment = self._deployment
-        if deployment is None:
-            raise EnvironmentFailure(f"the nodes of {self._nodes.environment.name} have no helpers")
-
-        async def excuse(node: Node) -> None:
-            declared = {each.helper for each in await deployment.list_dependencies(node) if each.is_declared}
-            self._reasons[node] = {name: await self._excuse(node, name, name in declared) for name in helpers}
-            self._exit_counts[node] = self._count_exits(node)
-
-        await self._nodes.on_all(sorted({*deaf, *mute}), excuse)
-        await deployment.cut(helpers, deaf, mute)
-
-    async def _excuse(self, node: Node, helper: str, is_declared: bool) -> str:
-        """Begin the node's excuse, or its doubt, for being cut off from the helper. Return the reason."""
-        ledger = self._nodes.ledger
-        reason = f"it was cut off from the helper {helper}"
-        if is_declared:
-            await ledger.excuse(node, (EXITS,), reason, _HEALED, signals=DELIBERATE_SIGNALS)
-        else:
-            reason += f"; if it needs {helper}, list that in its `depends_on`, and otherwise in `reachable`"
-            await ledger.excuse(node, (EXITS,), reason, _HEALED, is_certain=False, signals=())
-        return reason
+        await self.begin_outage(PARTITION, helpers, {*deaf, *mute})
+        await self._helpers.cut(helpers, deaf, mute)
 
     async def heal(self) -> None:
         """Restore the links. A node keeps an excuse or a doubt only if it has lost packets of that helper."""
-        if self._deployment is None:
+        if self._nodes.environment.helpers is None:
             return
+        cut_off = [*self._excused.get(PARTITION, ())]
+        dependencies = await self._nodes.on_all(cut_off, self._helpers.list_dependencies)
+        await self._helpers.cut((), (), ())
+        missed = {node: [each.helper for each in dependencies[node] if each.dropped] for node in cut_off}
+        await self.end_outage(PARTITION, missed)
+
+    async def shape(self, helper: str, traffic: Mapping[Node, Traffic]) -> None:
+        """See `Helpers.shape`."""
+        await self.begin_outage(_SHAPING, [helper], traffic)
+        await self._helpers.shape(helper, traffic)
+
+    async def end_shaping(self) -> None:
+        await self._nodes.environment.shape({})
+        await self.end_outage(_SHAPING)
+
+    # -- processes
+
+    async def kill(self, helper: str) -> bool:
+        """Kill the helper, and return whether it was running."""
+        self._targeted.add(helper)
+        await self.begin_outage(_KILL, [helper], self._nodes.environment.nodes)
+        return await self._helpers.kill(helper)
+
+    async def start(self, helper: str) -> None:
+        """Start a helper that was killed, and wait until it is ready. Its recovery is not under test."""
         environment = self._nodes.environment
+        limit_s = self._nodes.system.startup_timeout_s
+        await self._helpers.start(helper)
+        deadline_ns = environment.now_ns() + int(limit_s * 1e9)
+        while not await self._helpers.find_process(helper).is_ready():
+            if environment.now_ns() >= deadline_ns:
+                hint = f"if it needs longer, raise {describe_setting('startup_timeout')}"
+                raise EnvironmentFailure(f"the helper {helper} was not ready {limit_s:g} s after its restart; {hint}")
+            await environment.sleep(_POLL_S)
+        await self.end_outage(_KILL)
+
+    async def pause(self, helper: str) -> None:
+        self._targeted.add(helper)
+        await self.begin_outage(_PAUSE, [helper], self._nodes.environment.nodes)
+        await self._helpers.find_process(helper).pause()
+
+    async def resume(self, helper: str) -> None:
+        await self._helpers.find_process(helper).resume()
+        await self.end_outage(_PAUSE)
+
+    # -- excuses
+
+    async def begin_outage(self, outage: Outage, helpers: Collection[str], nodes: Collection[Node]) -> None:
+        """Excuse the nodes for losing these helpers, or doubt their exits if they have not declared a helper."""
+
+        async def excuse(node: Node) -> None:
+            declared = {each.helper for each in await self._helpers.list_dependencies(node) if each.is_declared}
+            reasons = {name: await self._excuse(node, outage, name, name in declared) for name in helpers}
+            self._excused.setdefault(outage, {})[node] = _Excused(self._count_exits(node), reasons)
+
+        await self._nodes.on_all(sorted(nodes), excuse)
+
+    async def _excuse(self, node: Node, outage: Outage, helper: str, is_declared: bool) -> str:
+        """Begin the node's excuse, or its doubt, for losing the helper. Return the reason."""
         ledger = self._nodes.ledger
-        dependencies = await environment.on_all([*self._exit_counts], self._deployment.list_dependencies)
-        await self._deployment.cut((), (), ())
-        for node in dependencies:
-            exit_count = self._exit_counts.pop(node)
-            reasons = self._reasons.pop(node)
-            missed = reasons.keys() & {dependency.helper for dependency in dependencies[node] if dependency.dropped}
-            for helper in reasons.keys() - missed:
-                ledger.retract(node, reasons[helper])
-            if not missed:
-                continue
-            await ledger.withdraw(node, _HEALED, _AFTERMATH_S)
-            self._revivals += 1
-            environment.spawn(self._revive(node, exit_count))
+        reason = outage.reason.format(helper)
+        if is_declared:
+            await ledger.excuse(node, (EXITS,), reason, outage.until, signals=DELIBERATE_SIGNALS)
+        else:
+            reason += f"; if it needs {helper}, list that in its `depends_on`, and otherwise in `reachable`"
+            await ledger.excuse(node, (EXITS,), reason, outage.until, is_certain=False, signals=())
+        return reason
+
+    async def end_outage(self, outage: Outage, missed: Mapping[Node, Collection[str]] | None = None) -> None:
+        """End the excuses soon, and start the nodes that exit until then.
+
+        `missed` has the helpers that each node has really lost. Its excuses about other helpers are deleted.
+        """
+        ledger = self._nodes.ledger
+        for node, excused in self._excused.pop(outage, {}).items():
+            unneeded = [name for name in excused.reasons if missed is not None and name not in missed.get(node, ())]
+            for helper in unneeded:
+                ledger.retract(node, excused.reasons[helper])
+            if len(unneeded) < len(excused.reasons):
+                await ledger.withdraw(node, outage.until, _AFTERMATH_S)
+                self._unsettled_count += 1
+                self._nodes.environment.spawn(self._revive(node, outage, excused.exit_count))
 
     async def finish(self) -> None:
-        """Wait until no node can exit because of a healed partition, and all that have done so run again."""
-        while self._revivals:
+        """Wait until no node has lost a helper, or has exited for that reason, for a moment."""
+        while self._unsettled_count:
             await self._nodes.environment.sleep(_POLL_S)
 
-    async def _revive(self, node: Node, exit_count: int) -> None:
+    async def _revive(self, node: Node, outage: Outage, exit_count: int) -> None:
         """Start the node after each new exit in the aftermath, unless another fault keeps it down."""
         nodes = self._nodes
-        environment = self._nodes.environment
-        end_ns = environment.now_ns() + int(_AFTERMATH_S * 1e9)
-        is_last = False
+        environment = nodes.environment
+        ended_ns = disturbed_ns = environment.now_ns()
+        patience_s = nodes.system.recovery_timeout_s if outage.breaks_connections else 0
+        is_unsettled = is_excused = True
         try:
-            while not is_last:
-                is_last = environment.now_ns() >= end_ns
+            while is_excused:
+                now_ns = environment.now_ns()
+                is_patient = now_ns < ended_ns + patience_s * 1e9
                 await nodes.exits.poll_node(node)
-                previous = exit_count
-                exit_count = self._count_exits(node)
+                previous, exit_count = exit_count, self._count_exits(node)
                 if exit_count > previous and not nodes.ledger.is_down(node) and not self._members.is_vacant(node):
                     await nodes.start(node)
+                    disturbed_ns = environment.now_ns() if is_patient else disturbed_ns
+
+                was_unsettled, is_unsettled = is_unsettled, now_ns < disturbed_ns + _AFTERMATH_S * 1e9
+                self._unsettled_count += is_unsettled - was_unsettled
+                has_served = nodes.served_ns.get(node, -1) >= disturbed_ns
+                is_excused = is_unsettled or (is_patient and not has_served)
+                if outage.breaks_connections:
+                    nodes.ledger.prolong(node, outage.until, ended_ns)
                 await environment.sleep(_POLL_S)
         finally:
-            self._revivals -= 1
+            self._unsettled_count -= is_unsettled
 
     def _count_exits(self, node: Node) -> int:
         return sum(node_exit.node == node for node_exit in self._nodes.exits.seen)

@@ -283,6 +283,12 @@ class DisruptionLedger:
             excuse.output = (excuse.output[0], printed)
         return any(seen.node == node and seen.latest_ns / 1e9 >= ending[0].begin for seen in self._exits.seen)
 
+    def prolong(self, node: Node, until: str, withdrawn_ns: int) -> None:
+        """Let the node's excuses that last until this, and that covered the time `withdrawn_ns`, last until now."""
+        for excuse in self.excuses:
+            if (excuse.node, excuse.until) == (node, until) and excuse.overlaps(withdrawn_ns, withdrawn_ns):
+                excuse.end = max(excuse.end, self._now_s)
+
     def excuse_past_exit(self, node: Node, time_ns: int, reason: str, signals: tuple[str, ...]) -> None:
         """Excuse only the exit of the node that has exactly this time."""
         time_s = time_ns / 1e9

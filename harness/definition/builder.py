@@ -28,7 +28,7 @@ from splitbrain.harness.definition.test import (
     summarize_faults,
 )
 from splitbrain.harness.definition.time_limits import prolong
-from splitbrain.harness.definition.validation import find_seed_problems, validate_test
+from splitbrain.harness.definition.validation import describe_missing_peers, find_seed_problems, validate_test
 from splitbrain.harness.definition.variation import apply_profile, follows_from_seed, require_named
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS, parse_node_names
 from splitbrain.harness.errors import UsageError, needs_linux
@@ -53,6 +53,7 @@ from splitbrain.harness.nodes.timeouts import Timeouts, read_timeouts
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.faults import is_added_action, list_custom_faults
+from splitbrain.harness.systems.helpers import list_helper_names
 from splitbrain.harness.systems.support import declares, find_client_command, find_fixed_nodes
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.pace import MIN_WRITERS
@@ -227,11 +228,11 @@ def _select_faults(test_options: Options, nodes: int) -> tuple[NemesisSpec, ...]
             hint = f"use --nodes 3 or more, or choose a target, as in {spec.name}:one"
             raise UsageError(f"--nemesis {spec.name}: it hits a minority, and this cluster has none; {hint}")
     if nodes == 1:
-        if impossible := [
-            spec.name for spec in specs if is_explicit and spec.named and fault_type(spec.name).needs_peers
-        ]:
-            raise UsageError(f"--nemesis {', '.join(impossible)}: only possible between nodes; use --nodes 2 or more")
-        specs = tuple(spec for spec in specs if not fault_type(spec.name).needs_peers)
+        if impossible := [spec.name for spec in specs if is_explicit and spec.named and spec.needs_peers]:
+            raise UsageError(
+                f"--nemesis {describe_missing_peers(impossible, list_helper_names(system, only_separable=True))}"
+            )
+        specs = tuple(spec for spec in specs if not spec.needs_peers)
     if is_explicit:
         return specs
     lacks = missing_capabilities(system, test_options.clock)

@@ -244,6 +244,11 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         """Whether the faults follow steps: those of a scenario, or the episodes of a profile."""
         return bool(self.scenario) or self.profile not in (None, profiles.LOAD, profiles.MIX)
 
+    def list_fault_requests(self) -> list[tuple[str, Mapping[str, object]]]:
+        """Return the name and the options of each fault in `nemesis`, in the scenario and in the schedule."""
+        of_specs = [(spec.name, spec.given) for spec in (*self.nemesis, *list_specs(self.steps))]
+        return [*of_specs, *((window.fault, window.asked) for window in self.schedule or ())]
+
     @property
     def names_points(self) -> bool:
         """Whether a fault or a step of the user waits for a crash point."""
@@ -257,9 +262,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     def disk_layer_request(self) -> str | None:
         """What the user has asked for that only the disk layer can do, if anything."""
         steps = self.steps
-        specs = (*self.nemesis, *list_specs(steps))
-        requests: list[Mapping[str, object]] = [spec.given for spec in specs if spec.name == DiskFault.name]
-        requests += [window.asked for window in self.schedule or () if window.fault == DiskFault.name]
+        requests = [request for name, request in self.list_fault_requests() if name == DiskFault.name]
         for option in ERROR_OPTIONS:
             if any(option in request for request in requests):
                 return f"disk errors with {option}="

@@ -27,7 +27,7 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS, fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, find_schedule_problems
-from splitbrain.harness.nemesis.fault import TRIGGERS
+from splitbrain.harness.nemesis.fault import HELPER, TRIGGERS
 from splitbrain.harness.nemesis.faults.data import FILE, DamageFault
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, list_adapter_faults, parse_single_fault
@@ -35,10 +35,12 @@ from splitbrain.harness.nemesis.scenario import (
     Scenario,
     WaitForLog,
     find_role_problems,
+    list_specs,
     parse_scenario,
 )
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import can_simulate
+from splitbrain.harness.systems.helpers import list_helper_names
 from splitbrain.harness.systems.support import declares
 from splitbrain.harness.workloads import WORKLOADS, is_served
 from splitbrain.harness.workloads.pace import MIN_WRITERS
@@ -119,11 +121,37 @@ def _find_scenario_problems(test: Test, scenario: Scenario, custom: Collection[s
         yield "scenario: it cannot be combined with `schedule` or `operations`"
     if test.nemesis != summarize_faults(steps):
         yield "scenario: `nemesis` must list the faults of its steps"
-    if len(test.nodes) == 1 and (names := [spec.name for spec in test.nemesis if fault_type(spec.name).needs_peers]):
-        yield f"scenario: {', '.join(names)}: only possible between nodes; use --nodes 2 or more"
+    helpers = () if custom is None else list_helper_names(test.system_class)
+    if len(test.nodes) == 1 and (names := [spec.name for spec in list_specs(steps) if spec.needs_peers]):
+        yield f"scenario: {describe_missing_peers(names, helpers)}"
     if test.environment == "sim" and can_simulate(test.system) and any(isinstance(step, WaitForLog) for step in steps):
         yield "scenario: it waits for a log line, but the simulated Raft writes no logs; use --env local or docker"
-    yield from find_role_problems(scenario, test.nodes, custom is None or test.has_leader)
+    yield from find_role_problems(scenario, test.nodes, custom is None or test.has_leader, helpers)
+
+
+def describe_missing_peers(faults: Sequence[str], helpers: Sequence[str]) -> str:
+    """Return the message for faults that act between nodes, in a test with one node."""
+    message = f"{', '.join(dict.fromkeys(faults))}: only possible between nodes; use --nodes 2 or more"
+    if helpers and HELPER in fault_type(faults[0]).text_parameters:
+        return f"{message}, or aim it at a helper, as in {faults[0]}:{HELPER}={helpers[0]}"
+    return message
+
+
+def _find_helper_problems(test: Test) -> Iterator[str]:
+    """Yield a message for each fault that aims at a helper which the system lacks, or which it cannot hit."""
+    system = test.system_class
+    for name, request in test.list_fault_requests():
+        if HELPER not in request:
+            continue
+        fault = fault_type(name)
+        helpers = list_helper_names(system, only_separable=not fault.holds_nodes)
+        helper = str(request[HELPER])
+        where = f"--nemesis {short(f'{name}:{HELPER}={helper}')}"
+        if helper not in list_helper_names(system):
+            hint = f"choose from {', '.join(helpers)}" if helpers else "list it in the adapter's `helpers`"
+            yield f"{where}: {system.name} has no such helper; {hint}"
+        elif helper not in helpers:
+            yield f"{where}: it is listed in `reachable`, or shares another service's network; choose another fault"
 
 
 def _find_support_problems(test: Test) -> list[str]:
@@ -150,6 +178,7 @@ def _find_support_problems(test: Test) -> list[str]:
         errors.append(
             f"--nemesis disk: {MODEL}= is an option of the disk layer, but {system.name} has its own file layer"
         )
+    errors += dict.fromkeys(_find_helper_problems(test))
     if test.mutant is not None and test.mutant not in system.mutants:
         errors.append(f"--mutant {test.mutant}: {system.name} has {', '.join(system.mutants) or 'none'}")
     try:

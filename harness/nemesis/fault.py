@@ -31,6 +31,12 @@ TRIGGERS: Final = (ON, AT)
 NODES: Final = "nodes"
 """The key of a request that names the nodes to hit, instead of leaving that to its target."""
 
+HELPER: Final = "helper"
+"""The option that aims a fault at a helper. Such a request needs no target."""
+HELPER_PARAMETER: Mapping[str, str] = {HELPER: "db"}
+EVERY_NODE: Final = "all"
+"""The target of a request for a helper that has none."""
+
 _MAX_PATTERN_LENGTH = {ON: 200, AT: 700}
 """A pattern must be able to spell out the longest point."""
 
@@ -121,6 +127,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """The nodes to hit, if a scenario has chosen them. They replace the target."""
     at: str | None = None
     """The pattern of the crash points at which the fault is injected."""
+    helper: str | None = None
+    """The helper at which the fault aims, if the fault has that option."""
     is_closing: bool = False
     """See `history.IS_CLOSING`. Only the harness sets it."""
 
@@ -139,6 +147,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
             allowed = [*options]
             if triggers and choice == cls.aim():
                 allowed.append(SOURCE)
+            if HELPER in request and choice == cls.aim() and choice not in request:
+                continue
             if request.get(choice) not in allowed:
                 return f"{choice} must be one of {', '.join(options)}"
         known = {"draw", *TRIGGERS, NODES, *cls.choices, *cls.flags, *cls.parameters, *cls.text_parameters}

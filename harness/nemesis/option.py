@@ -15,6 +15,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS, UNRESERVED_FAULTS, fault_type, sort_fault_names
 from splitbrain.harness.nemesis.fault import (
     AT,
+    HELPER,
     NODES,
     ON,
     TRIGGERS,
@@ -62,6 +63,11 @@ class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def is_drawn(self) -> bool:
         """Whether `all` selected the fault, and the preset of the seed gave it options (`definition.presets`)."""
         return not self.named and bool(self.given)
+
+    @property
+    def needs_peers(self) -> bool:
+        """Whether the fault acts between nodes, and so is impossible with a single node."""
+        return fault_type(self.name).needs_peers and HELPER not in self.given
 
     @property
     def needs_own_disk(self) -> bool:

@@ -23,7 +23,7 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.generator import After, Generator, Step, Synchronize, nemesis, operations, phases
 from splitbrain.harness.generator.context import PENDING, Answer, Context, Later, Template
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
-from splitbrain.harness.nemesis.fault import TRIGGERS
+from splitbrain.harness.nemesis.fault import HELPER, TRIGGERS
 from splitbrain.harness.nemesis.history import (
     ONLY_IF_PROVED,
     OVERTIME,
@@ -100,13 +100,19 @@ ENDLESS: Final = Deadlines(_NEVER_NS, _NEVER_NS, int(MAX_EXTENSION_S * 1e9))
 def random_request(fault: RecurringFault, random: Random) -> dict[str, str | float]:
     """Return a request with the user's options, and a weighted random option for every other choice.
 
-    A fault with a trigger targets the node that caused it, unless the user chose a target.
+    A fault with a trigger targets the node that caused it, unless the user chose a target. No target is drawn for a
+    fault that aims at a helper.
     """
     chosen_options = {
         choice: _choose_option(fault, choice, options, random) for choice, options in fault.fault.choices.items()
     }
     aim = fault.fault.aim()
-    return {**chosen_options, **({aim: SOURCE} if aim and fault.given.keys() & TRIGGERS else {}), **fault.given}
+    at_source = {aim: SOURCE} if aim and fault.given.keys() & TRIGGERS else {}
+    if aim and HELPER in fault.given:
+        del chosen_options[aim]
+        if fault.fault.find_conflict({**at_source, **fault.given}):  # it hits no node at all
+            at_source = {}
+    return {**chosen_options, **at_source, **fault.given}
 
 
 def _choose_option(fault: RecurringFault, choice: str, options: Mapping[str, int], random: Random) -> str:
@@ -176,9 +182,8 @@ class Cycle(Struct, frozen=True):
         """
         name = self.fault.fault.name
         if not self.is_on:
-            follower_options = (
-                self.fault.fault.follower_choices if self.fault.alternates and self.ended_count % 2 == 0 else {}
-            )
+            alternates = self.fault.alternates and HELPER not in self.fault.given
+            follower_options = self.fault.fault.follower_choices if alternates and self.ended_count % 2 == 0 else {}
             return Template(
                 start_operation(name),
                 value={**random_request(self.fault, context.random), **follower_options, **self.fault.given},

@@ -23,7 +23,7 @@ from msgspec import Struct
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import UNRESERVED_FAULTS, fault_type
-from splitbrain.harness.nemesis.fault import AT, ON, find_target, find_trigger_problem, has_trigger
+from splitbrain.harness.nemesis.fault import AT, HELPER, NODES, ON, find_target, find_trigger_problem, has_trigger
 from splitbrain.harness.nemesis.faults.custom import NO_WAIT, REPEAT, CustomFault
 from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_item, parse_single_fault
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
@@ -345,6 +345,8 @@ def _parse_start(item: str, roles: Roles, custom: Collection[str] | None) -> Sta
         raise ValueError("the steps decide when a fault begins, so it cannot have an interval or a trigger")
     if roles and spec.lasting:
         raise ValueError("a lasting fault chooses its own targets; write it like kill:leader:lasting")
+    if roles and HELPER in spec.given and (conflict := fault.find_conflict({**spec.given, NODES: roles})):
+        raise ValueError(conflict)
     if roles and (target := find_target(fault, spec.given)) not in (None, *fault.shapes_for_nodes):
         raise ValueError(f"both `{target}` and `on` choose the nodes; leave out one of them")
     if (
@@ -466,7 +468,9 @@ def list_specs(steps: Sequence[Step]) -> list[NemesisSpec]:
     return [step.spec for step in steps if isinstance(step, Start)]
 
 
-def find_role_problems(scenario: Sequence[str], nodes: Sequence[Node], has_leader: bool) -> Iterator[str]:
+def find_role_problems(
+    scenario: Sequence[str], nodes: Sequence[Node], has_leader: bool, helpers: Collection[str] = ()
+) -> Iterator[str]:
     """Yield a message for each step that names a role which this cluster does not have."""
     steps = parse_scenario(scenario)
     no_leader = "there is no leader in the first start" if has_leader else "the system reports no leader"
@@ -475,7 +479,11 @@ def find_role_problems(scenario: Sequence[str], nodes: Sequence[Node], has_leade
     for index, step in enumerate(steps):
         if isinstance(step, WaitForLeader) and not has_leader:
             yield f"{_locate(scenario, index)}: {no_leader}; wait for `an update` instead"
-        if unknown := [role for role in _list_roles(step) if role not in known]:
+        unknown = [role for role in _list_roles(step) if role not in known]
+        if unknown and unknown[0] in helpers:
+            hint = f"to aim a fault at it, write `start kill:{HELPER}={unknown[0]}` or the like"
+            yield f"{_locate(scenario, index)}: {unknown[0]} is a helper, not a node; {hint}"
+        elif unknown:
             cause = f"{no_leader}, so " if not has_leader and unknown[0].startswith(("leader", "follower")) else ""
             choices = short(", ".join(known), 300)
             yield f"{_locate(scenario, index)}: unknown role {short(unknown[0])}; {cause}choose from {choices}"

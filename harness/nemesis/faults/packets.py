@@ -14,7 +14,7 @@ from splitbrain.harness.agent.measurements import QueueCounts
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Node, PacketFilter
-from splitbrain.harness.nemesis.fault import About, NodeFault
+from splitbrain.harness.nemesis.fault import EVERY_NODE, HELPER, HELPER_PARAMETER, About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence, with_unproved_nodes
 from splitbrain.harness.nemesis.injection import (
     Injection,
@@ -23,7 +23,13 @@ from splitbrain.harness.nemesis.injection import (
     describe_remaining_filters,
     nonzero_counts,
 )
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.nemesis.targets import (
+    TARGET_WEIGHTS,
+    ClusterView,
+    NoTargetError,
+    choose_helper_users,
+    choose_nodes,
+)
 from splitbrain.harness.nemesis.units import rate_kbit, share, time_ms
 
 _KINDS: Mapping[str, Traffic] = {
@@ -94,6 +100,26 @@ class ShapedTraffic(Injection, frozen=True):
 
     def remains(self, observed: Observations) -> str | None:
         return describe_remaining_filters(observed.now, PacketFilter.SHAPE)
+
+
+class ShapedHelperTraffic(ShapedTraffic, frozen=True):
+    """An injection into the packets that the nodes receive from a helper."""
+
+    helper: str
+
+    def describe(self) -> str:
+        return f"{super().describe()} from the helper {self.helper}"
+
+    async def apply(self, cluster: Cluster) -> None:
+        await cluster.helpers.shape(self.helper, dict.fromkeys(self.nodes, self.traffic))
+
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.helpers.end_shaping()
+
+    def evidence(self, observed: Observations) -> Evidence | None:
+        """Leave out the nodes that have received nothing, since they may not use the helper."""
+        users = tuple(observed.caught(self.nodes, PacketFilter.SHAPE))
+        return ShapedTraffic(users, self.kind, self.traffic).evidence(observed)
 
 
 class ReplayedPackets(Injection, frozen=True):
@@ -167,8 +193,10 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         "rate": rate_kbit("1mbit"),
     }
     kind_by_parameter = {**{kind: kind for kind in _KINDS}, "jitter": "delay"}
+    text_parameters = HELPER_PARAMETER
     needs_peers = follows_traffic = True
 
+    target: str = EVERY_NODE
     kind: str
     delay: float | None = None
     jitter: float | None = None
@@ -179,6 +207,8 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
 
     @classmethod
     def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
+        if HELPER in resolved:
+            return msgspec.convert(resolved, ShapedHelperTraffic)
         return msgspec.convert(resolved, ReplayedPackets if "replay_s" in resolved else ShapedTraffic)
 
     @classmethod
@@ -221,6 +251,9 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         return replace(defaults, **{name: size for name, size in overrides.items() if size is not None})
 
     def resolve(self, view: ClusterView, random: Random) -> Injection:
+        if self.helper is not None:
+            users = choose_helper_users(self.target, view, random)
+            return ShapedHelperTraffic(users, self.kind, self._traffic, self.helper)
         # The fault could not be proved on a node that no packet reaches. A scenario may heal that link later.
         nodes = choose_nodes(self.target, view if view.named else view.only_reachable, random)
         return (

@@ -8,12 +8,13 @@ from functools import partial
 from itertools import permutations
 from random import Random
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, convert
 from msgspec.structs import replace
 
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Grudge, Node, PacketFilter, Pair
-from splitbrain.harness.nemesis.fault import About, Fault, NodeFault
+from splitbrain.harness.nemesis.fault import EVERY_NODE, HELPER, HELPER_PARAMETER, About, Fault, NodeFault
+from splitbrain.harness.nemesis.faults.helpers import HelperPartition
 from splitbrain.harness.nemesis.grudges import (
     SHAPES,
     choose_largest_side,
@@ -38,6 +39,7 @@ from splitbrain.harness.nemesis.targets import (
     ClusterDownError,
     ClusterView,
     NoTargetError,
+    choose_helper_users,
     choose_nodes,
 )
 
@@ -146,6 +148,9 @@ _MAX_ATTEMPTS = 200
 
 _MINORITY_SHAPES = ("one", "minority-third", "leader", "leader-in-minority", "one-way", "deaf-leader")
 
+_HELPER_SHAPES = ("one", "minority-third", LEADER, SOURCE)
+"""The shapes that are targets too, and so can select the nodes that lose a helper."""
+
 
 class PartitionFault(Fault, frozen=True, kw_only=True):
     name = "partition"
@@ -159,13 +164,14 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
     choices = {"shape": {shape: 20 if shape == LEADER else 1 for shape in SHAPES}}
     follower_choices = {"shape": "leader-in-majority"}
     shapes_for_nodes = ("one-way", "one-link")
+    text_parameters = HELPER_PARAMETER
     injection = Partition
     needs_peers = True
     follows_traffic = True
     # Short and frequent: a partition reveals most just after it begins, before the old leader notices.
     pace = (1 / 3, 1 / 6)
 
-    shape: str
+    shape: str = EVERY_NODE
 
     @property
     def wants_leader(self) -> bool:
@@ -174,10 +180,22 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
     @classmethod
     def is_tolerable(cls, request: Mapping[str, object]) -> bool:
         """Return whether at most a minority is cut off."""
-        return request.get("shape") in _MINORITY_SHAPES
+        return request.get("shape") in _MINORITY_SHAPES and HELPER not in request
 
-    def resolve(self, view: ClusterView, random: Random) -> Partition:
+    @classmethod
+    def find_conflict(cls, request: Mapping[str, object]) -> str | None:
+        if HELPER in request and request.get("shape") not in (None, *_HELPER_SHAPES):
+            return f"with {HELPER}=, leave out the shape to cut off all nodes, or choose {', '.join(_HELPER_SHAPES)}"
+        return None
+
+    @classmethod
+    def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
+        return convert(resolved, HelperPartition if HELPER in resolved else Partition)
+
+    def resolve(self, view: ClusterView, random: Random) -> Partition | HelperPartition:
         """Choose a partition of this shape. Raises `NoTargetError` unless it separates two running nodes."""
+        if self.helper is not None:
+            return HelperPartition(choose_helper_users(self.shape, view, random), self.helper)
         grudge = self._choose_grudge(view, random)
         if not grudge:
             raise NoTargetError(f"{self.shape} cuts nothing between {len(view.nodes)} nodes")

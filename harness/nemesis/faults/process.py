@@ -1,5 +1,7 @@
 """Faults of processes: `kill`, `pause` and `restart`, which can also hit one role of a node, and `shutdown`.
 
+`kill` and `pause` can hit a helper instead (`faults.helpers`).
+
 A killed process gets SIGKILL, and is later restarted with its existing data. `restart` does so immediately, so that the
 process returns within the same election. A paused process keeps its memory and sockets, and later continues as if
 nothing had happened. `shutdown` is like `kill`, but begins with SIGTERM.
@@ -10,16 +12,17 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from functools import partial
 from random import Random
-from typing import Annotated
+from typing import Annotated, ClassVar
 
-from msgspec import Meta
+from msgspec import Meta, convert
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import NO_ROLE, PortUse
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation, Shutdown
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis.fault import About, NodeFault, OutageFault
+from splitbrain.harness.nemesis.fault import EVERY_NODE, HELPER, HELPER_PARAMETER, NODES, About, NodeFault, OutageFault
+from splitbrain.harness.nemesis.faults.helpers import HelperKilled, HelperPaused, require_free
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
@@ -75,6 +78,37 @@ def _narrow(observation: ClusterObservation, role: str) -> ClusterObservation:
     return replace(observation, nodes=nodes)
 
 
+class _ProcessFault(OutageFault, frozen=True, kw_only=True):
+    """A fault that hits the processes of nodes, of one role, or of a helper."""
+
+    text_parameters = {**ROLE_PARAMETER, **HELPER_PARAMETER}
+    injection: ClassVar[type[ProcessInjection]]
+    helper_injection: ClassVar[type[HelperKilled | HelperPaused]]
+
+    target: str = EVERY_NODE
+    role: str | None = None
+
+    @classmethod
+    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
+        return "role" not in request and super().is_tolerable(request)  # a role may have a single instance
+
+    @classmethod
+    def find_conflict(cls, request: Mapping[str, object]) -> str | None:
+        if HELPER in request and request.keys() & {"target", "role", NODES}:
+            return f"with {HELPER}=, it hits no node; leave out the nodes, or list {cls.name} twice to take turns"
+        return None
+
+    @classmethod
+    def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
+        return convert(resolved, cls.helper_injection) if HELPER in resolved else super().decode_injection(resolved)
+
+    def resolve(self, view: ClusterView, random: Random) -> Injection:
+        if self.helper is not None:
+            require_free(self.helper, view)
+            return self.helper_injection((), self.helper)
+        return self.injection(_choose_role_nodes(self.target, self.role, view, random), self.role)
+
+
 class Killed(ProcessInjection, frozen=True):
     async def apply(self, cluster: Cluster) -> Mapping[Node, bool]:
         return await cluster.on_all(self.nodes, partial(self.kill, cluster))
@@ -100,7 +134,7 @@ class Killed(ProcessInjection, frozen=True):
         return None  # if a node exits after its restart, the system is at fault, and the recovery check reports it
 
 
-class KillFault(OutageFault, frozen=True, kw_only=True):
+class KillFault(_ProcessFault, frozen=True, kw_only=True):
     name = "kill"
     about = About(
         does="kills all processes of the node (SIGKILL) and later restarts it with its existing data",
@@ -109,23 +143,14 @@ class KillFault(OutageFault, frozen=True, kw_only=True):
     capability = Capability.KILL
     # Target the leader less often: a dead node reveals no bugs, and killing it cuts short other faults on it.
     choices = {"target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
-    text_parameters = ROLE_PARAMETER
     injection = Killed
+    helper_injection = HelperKilled
     # Infrequent, since other faults reveal little while several nodes are dead.
     pace = (0.5, 1.5)
 
-    role: str | None = None
-
-    @classmethod
-    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
-        return "role" not in request and super().is_tolerable(request)  # a role may have a single instance
-
     @classmethod
     def is_crash(cls, request: Mapping[str, object]) -> bool:
-        return True
-
-    def resolve(self, view: ClusterView, random: Random) -> Killed:
-        return Killed(_choose_role_nodes(self.target, self.role, view, random), self.role)
+        return HELPER not in request
 
 
 class Stopped(Injection, frozen=True):
@@ -205,7 +230,7 @@ class Paused(ProcessInjection, frozen=True):
         return f"still paused: {', '.join(paused)}" if paused else None
 
 
-class PauseFault(OutageFault, frozen=True, kw_only=True):
+class PauseFault(_ProcessFault, frozen=True, kw_only=True):
     name = "pause"
     about = About(
         does="pauses all processes of the node (SIGSTOP) and resumes them later",
@@ -213,17 +238,8 @@ class PauseFault(OutageFault, frozen=True, kw_only=True):
     )
     capability = Capability.PAUSE
     choices = {"target": TARGET_WEIGHTS}
-    text_parameters = ROLE_PARAMETER
     injection = Paused
-
-    role: str | None = None
-
-    @classmethod
-    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
-        return "role" not in request and super().is_tolerable(request)  # a role may have a single instance
-
-    def resolve(self, view: ClusterView, random: Random) -> Paused:
-        return Paused(_choose_role_nodes(self.target, self.role, view, random), self.role)
+    helper_injection = HelperPaused
 
 
 class Restarted(ProcessInjection, frozen=True):

@@ -14,6 +14,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore.conditions import list_without_conditions
 from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.fault import HELPER
 from splitbrain.harness.nemesis.faults.data import DataFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.scenario import (
@@ -79,6 +80,10 @@ class PlannedFault(Struct, frozen=True):
     @property
     def is_lasting(self) -> bool:
         return self.item.endswith(":lasting")
+
+    @property
+    def needs_peers(self) -> bool:
+        return fault_type(self.name).needs_peers and f":{HELPER}=" not in self.item
 
     @property
     def needs_minority(self) -> bool:
@@ -179,7 +184,7 @@ class Candidate(Struct, frozen=True):
         """
         if count == self.nodes:
             return self
-        if self.names or (count == 1 and any(fault_type(fault.name).needs_peers for fault in self.faults)):
+        if self.names or (count == 1 and any(fault.needs_peers for fault in self.faults)):
             return None
         if count < SMALL_CLUSTER and any(fault.needs_minority for fault in self.faults):
             return None
