@@ -283,7 +283,7 @@ def list_public_members(cls: type) -> set[str]:
 def test_the_shared_classes_grow_only_by_decision():
     """Before you raise a count, consider a function, or a small protocol that only some classes implement."""
     counts = {cls: len(list_public_members(cls)) for cls in (System, Environment, Fault)}
-    assert counts == {System: 86, Environment: 80, Fault: 47}
+    assert counts == {System: 86, Environment: 80, Fault: 48}
 
 
 def test_shrinking_knows_nothing_of_the_command_line():

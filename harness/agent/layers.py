@@ -1,8 +1,9 @@
-"""Start, query and stop the daemons that give an unmodified program a faulty disk and a wrong clock.
+"""Start, query and stop the daemons that give an unmodified program a faulty disk, a wrong clock and broken links.
 
     disk_layer    covers the node's data directory with a FUSE file system that can lose unsynced writes
     launcher      starts the node's programs under a seccomp filter: it reports sync(2), and applies `clock_layer`
     views         shows the disk layer to other containers that mount the node's data
+    link_layer    carries the node's connections to its helpers, and disturbs a request when asked
 
 The daemons outlive the agent and the node. Their state is in files, so that a new agent can take over.
 """
@@ -31,6 +32,7 @@ from .processes.pid_file import Process, ProcessError, wait_until
 # The layers have the names of their faults.
 DISK = "disk"
 CLOCK = "clock"
+LINK = "link"
 
 LAUNCHER = ".layers/launch"
 """The program, relative to the node's directory, that runs its arguments under the layers."""
@@ -116,6 +118,7 @@ class FaultLayers:
         self._disk = _Daemon(self._root, "disk_layer")
         self._launcher = _Daemon(self._root, "launcher")
         self._views = _Daemon(self._root, "views")
+        self._proxy = _Daemon(self._root, "link_layer")
         self._clock_marker = self._root / "has-clock"
         self._baseline_file = self._root / "baseline.json"
         self._damage_file = self._root / "damage.json"
@@ -171,13 +174,23 @@ class FaultLayers:
         }
         self._views.start(str(self._root), json.dumps(absolute))
 
+    def install_proxy(self, queue_number: int, helpers: Mapping[str, str]) -> int:
+        """Start the link layer's proxy for the helper at each address, and return the port on which it listens."""
+        self._root.mkdir(exist_ok=True)
+        self._proxy.start(str(self._proxy.socket), str(queue_number), json.dumps(helpers))
+        return int(self._proxy.call("find_port"))
+
+    @property
+    def has_proxy(self) -> bool:
+        return self._proxy.is_installed
+
     def wrap(self, command: Sequence[str]) -> list[str]:
         """Return the command that runs this one under the layers, if there are any."""
         return [str(self._launch), *command] if self._launcher.is_installed else list(command)
 
     def call(self, layer: str, verb: str, arguments: Mapping[str, object]) -> object:
         """Send a request to the daemon of a layer, and return its reply."""
-        daemon = self._disk if layer == DISK else self._launcher
+        daemon = {DISK: self._disk, CLOCK: self._launcher, LINK: self._proxy}[layer]
         return daemon.call(verb, **arguments)
 
     def sync_baseline(self) -> None:
@@ -238,7 +251,7 @@ class FaultLayers:
         try:
             if self._disk.is_installed:
                 self._disk.call("counts")
-            daemons = [daemon for daemon in (self._launcher, self._views) if daemon.is_installed]
+            daemons = [daemon for daemon in (self._launcher, self._views, self._proxy) if daemon.is_installed]
             return [problem for daemon in daemons for problem in daemon.call("problems")]
         except ProcessError as error:
             self._abort_dead_disk()
@@ -251,7 +264,7 @@ class FaultLayers:
 
     def remove(self) -> None:
         """Stop the daemons and delete their files. The node's data becomes ordinary files."""
-        for daemon in (self._launcher, self._views):
+        for daemon in (self._launcher, self._views, self._proxy):
             if daemon.is_installed:
                 daemon.stop()
         if self._disk.is_installed:

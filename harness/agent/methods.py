@@ -21,7 +21,7 @@ from . import disk_space, libfaketime, mounts
 from .background import PERIOD_S, resident_kilobytes
 from .crash_data import CrashData
 from .data_files import DataFiles
-from .layers import FaultLayers, find_obstacles
+from .layers import LINK, FaultLayers, find_obstacles
 from .logs import LogFollower, TraceFollower, add_logged_output, count_printed_bytes, read_last_lines
 from .measurements import (
     NO_ROLE,
@@ -38,7 +38,7 @@ from .measurements import (
     Slowdown,
 )
 from .network.addresses import Addresses, find_local_addresses, is_ipv6, is_routable_ipv6
-from .network.chains import FilterCounts, Filters
+from .network.chains import NAT, FilterCounts, Filters
 from .network.ports import Port
 from .network.probes import Probe
 from .network.rules import (
@@ -49,6 +49,7 @@ from .network.rules import (
     helper_rules,
     loss_rules,
     probe_match,
+    proxy_rules,
     queue_rules,
 )
 from .network.shaping import Traffic
@@ -72,6 +73,8 @@ _LAST_KILL_FILE = "killed.json"
 _LAST_CHANGE_FILE = "changed.json"
 _COUNTING_CHAIN = "count"
 _EXIT_RECORD_S = 1.0
+_PROXY_QUEUE = 6999
+"""A node with helpers has a network namespace of its own, so all proxies can use the same number."""
 
 Arguments = Mapping[str, Any]
 
@@ -168,6 +171,8 @@ class Agent:
             process.kill(_DEADLINE_S)
         self._stray_data.close()
         self._data_files.remove_copies()
+        if self._layers.has_proxy:
+            self._filters.redirect(LINK, [])
         self._layers.remove()
         self._node.wait_for_exit_records(_DEADLINE_S)  # a new file would keep the directory from being removed
         shorten_log(self._directory / _LOG_FILE)
@@ -189,7 +194,7 @@ class Agent:
         """Delete the result of the command, which the harness has received."""
         self._commands.discard_result(name)
 
-    # -- disk and clock layers; see `FaultLayers`
+    # -- disk, clock and link layers; see `FaultLayers`
 
     def layer_obstacles(self, layers: list[str]) -> dict[str, str]:
         """Return why each of these layers cannot work here, for those that cannot."""
@@ -210,6 +215,16 @@ class Agent:
     def install_views(self, views: Mapping[str, Sequence[tuple[str, str, bool]]]) -> None:
         """Let other containers mount the disk layer."""
         self._layers.install_views(views)
+
+    def can_redirect(self) -> bool:
+        """Return whether the kernel has what the link layer needs."""
+        rules = proxy_rules(self._filters.chain("try"), ["192.0.2.1"], _PROXY_QUEUE, 1)
+        return self._filters.supports_rules(rules, table=NAT)
+
+    def install_proxy(self, helpers: Mapping[str, str]) -> None:
+        """Lead the node's later connections to these addresses through a proxy. `helpers` has their names."""
+        port = self._layers.install_proxy(_PROXY_QUEUE, helpers)
+        self._filters.redirect(LINK, proxy_rules(self._filters.chain(LINK), list(helpers), _PROXY_QUEUE, port))
 
     def share_disk(self, pid: int) -> None:
         """Make the disk layer visible in the mount namespace of that process too."""

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from splitbrain.harness.agent.link_layer.names import parse_point
 from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.safety.untrusted import MAX_INTEGER, Count
 
@@ -35,6 +36,9 @@ DAMAGE_WARNING = "damage"
 FAILOVER = "leader"
 COMPACTION = "files"
 """The topics of a run in which the leader never changed, or no file was replaced."""
+
+PROTOCOL = "protocol"
+"""The topic of requests to helpers that are encrypted, or in a protocol that is not known."""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -102,6 +106,16 @@ def list_coverage_gaps(
         problem = "no file was renamed, deleted or truncated, so snapshots and compaction may be untested"
         gaps.append(Gap(Effect.WARN, COMPACTION, problem, advice))
     return gaps
+
+
+def list_protocol_gaps(points: Iterable[PointRow]) -> list[Gap]:
+    """Return a warning if the link layer could name the requests to a helper only by their sizes."""
+    requests = filter(None, (parse_point(row.point) for row in points))
+    helpers = sorted({request.helper for request in requests if request.is_named_by_size})
+    if not helpers:
+        return []
+    message = f"the requests to {', '.join(helpers)} were named only by their sizes, so some kinds may be untested"
+    return [Gap(Effect.WARN, PROTOCOL, message, "if they use HTTP/1, RESP or PostgreSQL's protocol, turn TLS off")]
 
 
 def may_compact(point: str) -> bool:

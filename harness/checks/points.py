@@ -110,8 +110,10 @@ def name_point(check: Check, hit: PointHit | None) -> Check:
     """Return a failed check with the crash point in its reason, if there is one."""
     if hit is None:
         return check
-    sentence = f"The last crash point was {hit.point} (file {short(hit.point.path)}), with {hit.fault}."
-    return explain_failure(check, sentence)
+    path = short(hit.point.path)
+    if hit.point.is_request:
+        return explain_failure(check, f"The last request that a fault hit was {hit.point} ({path}), with {hit.fault}.")
+    return explain_failure(check, f"The last crash point was {hit.point} (file {path}), with {hit.fault}.")
 
 
 def name_condition(check: Check, observations: RunObservations, onset_s: float) -> Check:

@@ -222,7 +222,7 @@ class Requests:
             attempted[profiles.POINTS] = own
 
         situation = find_situation(self._test)
-        for name in dict.fromkeys([*profiles.list_requested(explore), *named, *attempted]):
+        for name in dict.fromkeys([*profiles.list_requested(explore, situation.has_helpers), *named, *attempted]):
             outcome = attempted.get(name)
             if isinstance(outcome, Request):
                 yield replace(outcome, name=name, is_required=name in named)
@@ -241,7 +241,7 @@ class Requests:
             unit = "faults with evidence"
         elif name in profiles.POINT_PROFILES:
             count = self._observations.hits
-            unit = "crashes at points"
+            unit = "faults at requests" if name == profiles.REQUESTS else "crashes at points"
             skipped = skipped or "no episode reached a point"
         elif name == profiles.LOAD:
             count = sum(map(is_answer, self._events))

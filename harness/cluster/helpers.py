@@ -7,24 +7,31 @@ panic. Any other connection is a reason for doubt, and explains no crash. Nothin
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from typing import Final, NamedTuple
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
 
+from splitbrain.harness.agent.link_layer.names import parse_point
 from splitbrain.harness.agent.measurements import ProcessSample
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.cluster.ledger import DELIBERATE_SIGNALS, EXITS
 from splitbrain.harness.cluster.membership import Members
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Helpers, Node
+from splitbrain.harness.environments.points import Disturbance, RequestProxies
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.timeouts import describe_setting
 
 _AFTERMATH_S = 2.0
 """How long after an outage a node may still exit, because a request times out or it learns of its expired session."""
 _POLL_S = 0.2
+_REQUEST_POLL_S = 0.02
+_REQUEST_WAIT_S = 2.0
+"""How long the fault `link` waits for a request."""
+_DISTURBANCE_S = 30.0
+"""How long a proxy may take to disturb a request, apart from the delay that was asked for."""
 
 
-class Outage(NamedTuple):
+class _Outage(NamedTuple):
     """A way in which nodes lose a helper. `reason` has a place for the helper's name, and `until` is its end.
 
     If the outage `breaks_connections`, an idle node notices that only with its next request. The node's excuse then
@@ -36,11 +43,11 @@ class Outage(NamedTuple):
     breaks_connections: bool = True
 
 
-PARTITION: Final = Outage("it was cut off from the helper {}", "the partition is healed", breaks_connections=False)
-BROKEN_LINK: Final = Outage("its connection to the helper {} was broken", "it has noticed the broken connection")
-_KILL = Outage("the helper {} was killed", "the helper is back")
-_PAUSE = Outage("the helper {} was paused", "the helper is resumed", breaks_connections=False)
-_SHAPING = Outage("the packets from the helper {} were disturbed", "packets flow normally", breaks_connections=False)
+_PARTITION = _Outage("it was cut off from the helper {}", "the partition is healed", breaks_connections=False)
+_BROKEN_LINK = _Outage("its connection to the helper {} was broken", "it has noticed the broken connection")
+_KILL = _Outage("the helper {} was killed", "the helper is back")
+_PAUSE = _Outage("the helper {} was paused", "the helper is resumed", breaks_connections=False)
+_SHAPING = _Outage("the packets from the helper {} were disturbed", "packets flow normally", breaks_connections=False)
 
 
 class _Excused(NamedTuple):
@@ -56,7 +63,7 @@ class HelperLinks:
     def __init__(self, nodes: LiveNodes, members: Members) -> None:
         self._nodes = nodes
         self._members = members
-        self._excused: dict[Outage, dict[Node, _Excused]] = {}
+        self._excused: dict[_Outage, dict[Node, _Excused]] = {}
         self._targeted: set[str] = set()
         """The helpers whose processes a fault has hit. Only these helpers are observed."""
         self._unsettled_count = 0
@@ -81,34 +88,68 @@ class HelperLinks:
 
     async def cut(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
         """See `Helpers.cut`."""
-        await self.begin_outage(PARTITION, helpers, {*deaf, *mute})
+        await self._begin_outage(_PARTITION, helpers, {*deaf, *mute})
         await self._helpers.cut(helpers, deaf, mute)
 
     async def heal(self) -> None:
         """Restore the links. A node keeps an excuse or a doubt only if it has lost packets of that helper."""
         if self._nodes.environment.helpers is None:
             return
-        cut_off = [*self._excused.get(PARTITION, ())]
+        cut_off = [*self._excused.get(_PARTITION, ())]
         dependencies = await self._nodes.on_all(cut_off, self._helpers.list_dependencies)
         await self._helpers.cut((), (), ())
         missed = {node: [each.helper for each in dependencies[node] if each.dropped] for node in cut_off}
-        await self.end_outage(PARTITION, missed)
+        await self._end_outage(_PARTITION, missed)
 
     async def shape(self, helper: str, traffic: Mapping[Node, Traffic]) -> None:
         """See `Helpers.shape`."""
-        await self.begin_outage(_SHAPING, [helper], traffic)
+        await self._begin_outage(_SHAPING, [helper], traffic)
         await self._helpers.shape(helper, traffic)
 
     async def end_shaping(self) -> None:
         await self._nodes.environment.shape({})
-        await self.end_outage(_SHAPING)
+        await self._end_outage(_SHAPING)
+
+    # -- requests
+
+    async def disturb(
+        self, nodes: Sequence[Node], outcome: str, helper: str | None, delay_s: float
+    ) -> dict[Node, Disturbance]:
+        """Disturb one request of each node, and return the requests. A node that sends none in time is left out."""
+        proxies = self._helpers.proxies
+        if proxies is None:
+            raise EnvironmentFailure("the nodes have no link layer")
+
+        async def disturb_node(node: Node) -> Disturbance | None:
+            await proxies.arm(node, outcome, helper, delay_s)
+            return await self._wait_for_disturbance(proxies, node, delay_s)
+
+        await self._begin_outage(_BROKEN_LINK, [helper] if helper else self.names, nodes)
+        outcomes = await self._nodes.on_all(nodes, disturb_node)
+        hits = {node: hit for node, hit in outcomes.items() if hit is not None}
+        missed = {node: [point.helper] for node, hit in hits.items() if (point := parse_point(str(hit.point)))}
+        await self._end_outage(_BROKEN_LINK, missed)
+        return hits
+
+    async def _wait_for_disturbance(self, proxies: RequestProxies, node: Node, delay_s: float) -> Disturbance | None:
+        environment = self._nodes.environment
+        began_ns = environment.now_ns()
+        while (waited_s := (environment.now_ns() - began_ns) / 1e9) < _DISTURBANCE_S + delay_s:
+            is_disarmed = waited_s >= _REQUEST_WAIT_S
+            if is_disarmed:
+                await proxies.disarm(node)
+            hit = await proxies.read_disturbance(node)
+            if hit.is_done if hit else is_disarmed:
+                return hit
+            await environment.sleep(_REQUEST_POLL_S)
+        raise EnvironmentFailure(f"{node}: the proxy has not finished disturbing a request")
 
     # -- processes
 
     async def kill(self, helper: str) -> bool:
         """Kill the helper, and return whether it was running."""
         self._targeted.add(helper)
-        await self.begin_outage(_KILL, [helper], self._nodes.environment.nodes)
+        await self._begin_outage(_KILL, [helper], self._nodes.environment.nodes)
         return await self._helpers.kill(helper)
 
     async def start(self, helper: str) -> None:
@@ -122,20 +163,20 @@ class HelperLinks:
                 hint = f"if it needs longer, raise {describe_setting('startup_timeout')}"
                 raise EnvironmentFailure(f"the helper {helper} was not ready {limit_s:g} s after its restart; {hint}")
             await environment.sleep(_POLL_S)
-        await self.end_outage(_KILL)
+        await self._end_outage(_KILL)
 
     async def pause(self, helper: str) -> None:
         self._targeted.add(helper)
-        await self.begin_outage(_PAUSE, [helper], self._nodes.environment.nodes)
+        await self._begin_outage(_PAUSE, [helper], self._nodes.environment.nodes)
         await self._helpers.find_process(helper).pause()
 
     async def resume(self, helper: str) -> None:
         await self._helpers.find_process(helper).resume()
-        await self.end_outage(_PAUSE)
+        await self._end_outage(_PAUSE)
 
     # -- excuses
 
-    async def begin_outage(self, outage: Outage, helpers: Collection[str], nodes: Collection[Node]) -> None:
+    async def _begin_outage(self, outage: _Outage, helpers: Collection[str], nodes: Collection[Node]) -> None:
         """Excuse the nodes for losing these helpers, or doubt their exits if they have not declared a helper."""
 
         async def excuse(node: Node) -> None:
@@ -145,7 +186,7 @@ class HelperLinks:
 
         await self._nodes.on_all(sorted(nodes), excuse)
 
-    async def _excuse(self, node: Node, outage: Outage, helper: str, is_declared: bool) -> str:
+    async def _excuse(self, node: Node, outage: _Outage, helper: str, is_declared: bool) -> str:
         """Begin the node's excuse, or its doubt, for losing the helper. Return the reason."""
         ledger = self._nodes.ledger
         reason = outage.reason.format(helper)
@@ -156,7 +197,7 @@ class HelperLinks:
             await ledger.excuse(node, (EXITS,), reason, outage.until, is_certain=False, signals=())
         return reason
 
-    async def end_outage(self, outage: Outage, missed: Mapping[Node, Collection[str]] | None = None) -> None:
+    async def _end_outage(self, outage: _Outage, missed: Mapping[Node, Collection[str]] | None = None) -> None:
         """End the excuses soon, and start the nodes that exit until then.
 
         `missed` has the helpers that each node has really lost. Its excuses about other helpers are deleted.
@@ -176,7 +217,7 @@ class HelperLinks:
         while self._unsettled_count:
             await self._nodes.environment.sleep(_POLL_S)
 
-    async def _revive(self, node: Node, outage: Outage, exit_count: int) -> None:
+    async def _revive(self, node: Node, outage: _Outage, exit_count: int) -> None:
         """Start the node after each new exit in the aftermath, unless another fault keeps it down."""
         nodes = self._nodes
         environment = nodes.environment

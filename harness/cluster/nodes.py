@@ -26,6 +26,7 @@ from splitbrain.harness.nodes.warnings import SHUTDOWN
 from splitbrain.harness.systems.base import NodeStatus, System
 
 _POLL_S = 0.1
+_NO_LINK_LAYER = "the nodes have no link layer"
 
 _MAX_TRAFFIC_SAMPLES = 4
 """Together they take longer than the default operation timeout, after which a blocked client sends again."""
@@ -218,11 +219,16 @@ class LiveNodes:
             self.ledger.note_down(node, PAUSED, role)
         return observation
 
-    async def describe_missing_points(self) -> str | None:
-        """Return why the nodes cannot be held at crash points; None if they can."""
-        if self.environment.points is not None:
+    async def describe_missing_points(self, at_requests: bool = False) -> str | None:
+        """Return why the nodes cannot be held at file operations, or at requests; None if they can."""
+        environment = self.environment
+        has_proxies = environment.helpers is not None and environment.helpers.proxies is not None
+        if at_requests:
+            return None if has_proxies else (await environment.find_obstacles()).get(Capability.LINK, _NO_LINK_LAYER)
+        if environment.points is not None and not has_proxies:
             return None
-        return (await self.environment.find_obstacles()).get(Capability.DISK, "the nodes have no disk layer")
+        default = None if has_proxies else "the nodes have no disk layer"
+        return (await environment.find_obstacles()).get(Capability.DISK, default)
 
     async def is_any_running(self, nodes: Collection[Node]) -> bool:
         return any((await self.environment.on_all(sorted(nodes), self.environment.is_running)).values())

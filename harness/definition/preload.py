@@ -35,7 +35,7 @@ def draw_preload(test: Test, possible: Sequence[str], rotation: int, situation: 
 
     The profiles take turns, so that even the first rotation has a run with many keys.
     """
-    suitable = [name for name in possible if name in profiles.POINT_PROFILES and name != profiles.FIRST_START]
+    suitable = [name for name in possible if name in profiles.DISK_PROFILES and name != profiles.FIRST_START]
     if test.variation is UNSET or test.variation.profile not in suitable:
         return test
     if not may_draw_preload(test):

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct
 
 from splitbrain.harness.definition.revisions import find_first_revision
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import EXPLORED_FAULTS, FAULTS
 from splitbrain.harness.nemesis.option import Exploration
 from splitbrain.harness.safety.escape import short
 
@@ -27,9 +27,13 @@ ERRORS = "points-errors"
 REJOIN = "points-rejoin"
 MAJORITY = "points-majority"
 ACTIONS = "points-actions"
-POINT_PROFILES: Final = (SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY, ACTIONS)
+REQUESTS = "points-requests"
+DISK_PROFILES: Final = (SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY, ACTIONS)
+"""The profiles whose points are file operations."""
+POINT_PROFILES: Final = (*DISK_PROFILES, REQUESTS)
 
 PROFILES: Final = {
+    REQUESTS: "lost and late requests to helpers, and lost replies",
     SERVICE: "crashes at file operations during normal service",
     POWER: "all nodes lose power, again and again",
     RECOVERY: "crashes at file operations during recovery",
@@ -54,6 +58,7 @@ CRASHING_FAULTS: Final = ("kill", "restart")
 DATA_FAULTS: Final = ("wipe", "damage")
 PACKETS: Final = "packets"
 CLOCK: Final = "clock"
+LINK: Final = "link"
 CONDITION_KINDS: Final = {PACKETS: "delay", CLOCK: "step"}
 """The built-in faults that serve only as conditions (`explore.conditions`), each with the kind that is used."""
 CLOCK_SHARE: Final = 0.25
@@ -108,6 +113,10 @@ class Situation(Struct, frozen=True):
     """Whether the test's revision lacks the profile `ACTIONS`, which would give its seeds other profiles."""
     has_conditions: bool = False
     """Whether the test's revision has conditions. The profile `ACTIONS` then needs neither points nor crashes."""
+    has_helpers: bool = False
+    """Whether the nodes have a helper whose requests a fault can hit."""
+    predates_requests: bool = False
+    """Whether the test's revision lacks the profile `REQUESTS`."""
 
     @property
     def actions(self) -> list[str]:
@@ -117,8 +126,8 @@ class Situation(Struct, frozen=True):
 
     @property
     def repeatable(self) -> list[str]:
-        """The possible custom faults that take the options `repeat` and `no-wait`: those without a built-in name."""
-        return [name for name in self.select(*self.custom) if name not in FAULTS]
+        """The possible custom faults that take the options `repeat` and `no-wait`."""
+        return [name for name in self.select(*self.custom) if name not in EXPLORED_FAULTS]
 
     def allows_condition(self, fault: str) -> bool:
         """Return whether a condition may use the fault. Its step would ignore any limit that the user has set."""
@@ -143,6 +152,10 @@ def find_obstacle(profile: str, situation: Situation) -> str | None:
 
 def find_crash_obstacle(profile: str, situation: Situation) -> str | None:
     """Return why the profile cannot inject its faults, or None if it can. `ACTIONS` may still sweep conditions."""
+    if profile == REQUESTS and not situation.has_helpers:
+        return "it needs a helper"
+    if profile == REQUESTS and situation.predates_requests:
+        return f"it needs --revision {find_first_revision(lambda behaviour: behaviour.has_requests)} or later"
     if profile in POINT_PROFILES and situation.no_points:
         return situation.no_points
     if profile in (NESTED, REJOIN) and len(situation.nodes) == 1:
@@ -169,14 +182,16 @@ def describe_impossible(names: Sequence[str], situation: Situation) -> dict[str,
             groups.setdefault(obstacle, []).append(name)
         elif obstacle := find_crash_obstacle(name, situation):
             in_part[f"profile {name} (only its crashes)"] = obstacle
-    every = ", ".join(POINT_PROFILES)
+    every = ", ".join(DISK_PROFILES)
     whole = {f"profile {', '.join(group).replace(every, POINTS)}": obstacle for obstacle, group in groups.items()}
     return whole | in_part
 
 
 def list_needs(profile: str) -> Iterator[Sequence[str]]:
     """Yield groups of faults. The profile needs one of each."""
-    if profile in POINT_PROFILES:
+    if profile == REQUESTS:
+        yield (LINK,)
+    if profile in DISK_PROFILES:
         yield from ((name,) for name in CRASHING_FAULTS)
     if profile in (NESTED, MAJORITY):
         yield from (HOLDING_FAULTS, CRASHING_FAULTS)
@@ -191,6 +206,8 @@ def list_episode_faults(profile: str, custom: Collection[str] = ()) -> Sequence[
     common = (*HOLDING_FAULTS, *CRASHING_FAULTS)
     if profile == ELECTIONS:
         return common
+    if profile == REQUESTS:
+        return (*common, LINK)
     if profile == NESTED:
         # Its episodes know what the built-in faults do, but not a custom fault of the same name.
         return (*common, *(name for name in DATA_FAULTS if name not in custom))
@@ -201,7 +218,7 @@ def list_episode_faults(profile: str, custom: Collection[str] = ()) -> Sequence[
 
 def list_condition_faults(profile: str, situation: Situation) -> list[str]:
     """Return the faults that conditions may add to the episodes of a profile."""
-    if profile in (LOAD, MIX, FIRST_START):
+    if profile in (LOAD, MIX, FIRST_START, REQUESTS):
         return []
     # A disruptive action and the episode's own faults could take the majority or the last copy away together.
     actions = [name for name in situation.repeatable if name not in situation.disruptive]
@@ -218,15 +235,17 @@ def allow_overtime_s(nested_episodes: int, recovery_s: float) -> float:
     return nested_episodes * 2 * (recovery_s + NESTED_OPERATION_TIMEOUT_S)
 
 
-def list_requested(exploration: Exploration) -> list[str]:
-    """Return the profiles that the user asks for."""
+def list_requested(exploration: Exploration, has_helpers: bool) -> list[str]:
+    """Return the profiles that the user asks for. Without helpers, that is `REQUESTS` only if the user has named it."""
     wanted = exploration.profiles or PROFILES
-    return [name for name in PROFILES if is_listed(name, wanted) and not is_listed(name, exploration.excluded)]
+    known = [name for name in PROFILES if name != REQUESTS or has_helpers or name in exploration.profiles]
+    return [name for name in known if is_listed(name, wanted) and not is_listed(name, exploration.excluded)]
 
 
 def list_rotation(exploration: Exploration, situation: Situation) -> list[str]:
     """Return the profiles that consecutive seeds take in turn: those that are requested and possible."""
-    possible = [name for name in list_requested(exploration) if not find_obstacle(name, situation)]
+    requested = list_requested(exploration, situation.has_helpers)
+    possible = [name for name in requested if not find_obstacle(name, situation)]
     if ACTIONS not in possible or not situation.has_conditions:
         return possible
     others = [name for name in possible if name != ACTIONS]

@@ -108,6 +108,8 @@ class Behaviour(Struct, frozen=True, kw_only=True):
     """Whether clients send some updates while recovery waits for a follower to catch up."""
     predicts_from_all_rounds: bool = False
     """Whether a round that has read keys of earlier rounds can still leave its final reads to the last examination."""
+    has_requests: bool = False
+    """Whether requests to helpers are points: `explore` sweeps them, and any pattern of `at=` may match them."""
 
 
 _FIRST = Behaviour()
@@ -176,14 +178,15 @@ _ELEVENTH = replace(
     updates_during_catch_up=True,
     predicts_from_all_rounds=True,
 )
+_TWELFTH = replace(_ELEVENTH, has_requests=True)
 
-_IN_ORDER = (_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH, _ELEVENTH)
+_IN_ORDER = (_FIRST, _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH, _ELEVENTH, _TWELFTH)
 BEHAVIOURS: Mapping[int, Behaviour] = dict(enumerate(_IN_ORDER, start=1))
 
 FIRST: Final = min(BEHAVIOURS)
 LATEST: Final = max(BEHAVIOURS)
 
-Revision = Literal[2, 3, 4, 5, 6, 7, 8, 9, 10, 11]
+Revision = Literal[2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]
 """The revisions that a test can store. A test without a revision has the first."""
 
 

@@ -23,18 +23,21 @@ from splitbrain.harness.definition.presets import Variation
 from splitbrain.harness.definition.revisions import BEHAVIOURS, FIRST, Behaviour, Revision, find_first_revision
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.environments.points import is_exact_pattern, names_helper
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import Schedule
 from splitbrain.harness.nemesis.fault import AT
 from splitbrain.harness.nemesis.faults.disk import ERROR_OPTIONS, DiskFault
+from splitbrain.harness.nemesis.faults.link import LinkFault
 from splitbrain.harness.nemesis.option import Exploration, NemesisSpec, format_nemesis
 from splitbrain.harness.nemesis.scenario import (
     Scenario,
     Step,
     WaitForPoint,
     awaits_first_update,
+    find_fault_at_point,
     find_first_start,
     list_specs,
     parse_scenario,
@@ -44,6 +47,8 @@ from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from splitbrain.harness.safety.untrusted import CodeName, Count, Seconds, Word
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, is_simulated_program
+from splitbrain.harness.systems.faults import list_custom_faults
+from splitbrain.harness.systems.helpers import list_helper_names
 from splitbrain.harness.systems.run_state import get_run_state
 from splitbrain.harness.systems.support import find_client_command, find_fixed_nodes
 from splitbrain.harness.version import VERSION
@@ -70,6 +75,8 @@ MIN_NODES_FOR_LASTING_FAULT = 3
 
 MAX_OPERATIONS = 100_000_000
 """The limit per run. Simulating that many operations takes a day, and their history takes 20 GB."""
+
+CRASH_POINTS = "crash points"
 
 LOAD_OPTIONS = ("rate", "concurrency")
 """The options that the profile `load` chooses, unless the user has."""
@@ -251,12 +258,55 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
     @property
     def names_points(self) -> bool:
-        """Whether a fault or a step of the user waits for a crash point."""
-        return (
-            any(AT in spec.given for spec in self.nemesis)
-            or any(type(step) is WaitForPoint for step in self.steps)
-            or any(AT in window.asked for window in self.schedule or ())
-        )
+        """Whether a fault or a step of the user waits for a point."""
+        return bool(self._list_point_patterns())
+
+    def _list_point_patterns(self) -> list[tuple[str, str | None]]:
+        """Return each pattern of points for which the test waits, with the name of the fault that follows, if any."""
+        patterns: list[tuple[str, str | None]] = [
+            (str(request[AT]), name) for name, request in self.list_fault_requests() if AT in request
+        ]
+        steps = self.steps
+        for index, step in enumerate(steps):
+            if isinstance(step, WaitForPoint):
+                spec = find_fault_at_point(steps, index)
+                patterns.append((step.pattern, spec.name if spec else None))
+        return patterns
+
+    def _is_link(self, fault: str | None) -> bool:
+        """Return whether this is the built-in fault `link`. May import the adapter, unless the test is simulated."""
+        if fault != LinkFault.name or self.environment == "sim":
+            return False
+        return fault not in list_custom_faults(self.system_class)
+
+    @property
+    def _names_file_points(self) -> bool:
+        """Whether the test waits for a point that may be a file operation."""
+        patterns = self._list_point_patterns()
+        return not all(names_helper(pattern) or self._is_link(fault) for pattern, fault in patterns)
+
+    @property
+    def names_requests(self) -> bool:
+        """Whether the test waits for a point that may be a request to a helper. Imports the adapter.
+
+        A recorded pattern spells out its point, so the replay of a crash at a file operation gets no link layer.
+        """
+        patterns = [pattern for pattern, _ in self._list_point_patterns()]
+        is_open = self.behaviour.has_requests and not all(map(is_exact_pattern, patterns))
+        return (is_open or any(map(names_helper, patterns))) and self.has_helpers
+
+    @property
+    def has_helpers(self) -> bool:
+        """Whether the system has a helper whose requests a fault can hit. Imports the adapter."""
+        return bool(list_helper_names(self.system_class, only_separable=True))
+
+    @property
+    def has_link_fault(self) -> bool:
+        return any(self._is_link(name) for name, _ in self.list_fault_requests())
+
+    @property
+    def needs_link_layer(self) -> bool:
+        return self.has_link_fault or self.names_requests
 
     @property
     def disk_layer_request(self) -> str | None:
@@ -268,11 +318,17 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
                 return f"disk errors with {option}="
         if awaits_first_update(steps):
             return "lost files of the first start"
-        return "crash points" if self.names_points else None
+        return CRASH_POINTS if self._names_file_points else None
+
+    @property
+    def required_of_disk_layer(self) -> str | None:
+        """The `disk_layer_request`, unless the link layer may have the points that it waits for."""
+        request = self.disk_layer_request
+        return None if request == CRASH_POINTS and self.names_requests else request
 
     @property
     def needs_disk_layer(self) -> bool:
-        has_points = self.profile in profiles.POINT_PROFILES and self.environment != "sim"
+        has_points = self.profile in profiles.DISK_PROFILES and self.environment != "sim"
         return has_points or self.disk_layer_request is not None
 
     @property

@@ -15,6 +15,8 @@ from splitbrain.harness.systems.faults import list_custom_faults
 DEFAULT_TIME_LIMIT_S: Final = Options().time_limit
 MAX_ACTIONS_TIME_LIMIT_S: Final = 4 * DEFAULT_TIME_LIMIT_S
 _TIME_PER_ACTION_S = DEFAULT_TIME_LIMIT_S / 2
+_REQUESTS_TIME_LIMIT_S = 3 * DEFAULT_TIME_LIMIT_S
+"""Each write of a library needs an episode for each outcome."""
 
 _CALLS_PER_ACTION = 2
 """An action may have two halves: a custom fault starts and stops, and a member leaves and joins."""
@@ -28,6 +30,8 @@ def prolong(test: Test) -> Test:
         return _prolong_nested(test)
     if test.profile == profiles.ACTIONS:
         return _prolong_actions(test)
+    if test.profile == profiles.REQUESTS and test.time_limit_s == DEFAULT_TIME_LIMIT_S:
+        return replace(test, time_limit_s=_REQUESTS_TIME_LIMIT_S)
     return test
 
 

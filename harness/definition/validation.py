@@ -30,6 +30,7 @@ from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, find_sched
 from splitbrain.harness.nemesis.fault import HELPER, TRIGGERS
 from splitbrain.harness.nemesis.faults.data import FILE, DamageFault
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
+from splitbrain.harness.nemesis.faults.link import LinkFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, list_adapter_faults, parse_single_fault
 from splitbrain.harness.nemesis.scenario import (
     Scenario,
@@ -91,7 +92,7 @@ def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> It
         yield "--nemesis explore: it cannot be combined with `scenario`, `schedule` or `operations`"
     if test.profile not in (None, *profiles.PROFILES):
         yield f"swarm: unknown profile {short(str(test.profile))}"
-    requested = profiles.list_requested(test.explore)
+    requested = profiles.list_requested(test.explore, has_helpers=True)
     if profiles.MIX not in requested:
         with_episodes = [name for name in requested if name != profiles.LOAD]
         for spec in test.as_requested.nemesis:
@@ -140,6 +141,11 @@ def describe_missing_peers(faults: Sequence[str], helpers: Sequence[str]) -> str
 def _find_helper_problems(test: Test) -> Iterator[str]:
     """Yield a message for each fault that aims at a helper which the system lacks, or which it cannot hit."""
     system = test.system_class
+    hint = "list the service that holds the nodes' state in the adapter's `helpers`"
+    if test.has_link_fault and not test.has_helpers:
+        yield f"--nemesis {LinkFault.name}: {system.name} has no helper that it could hit; {hint}"
+    if test.names_points and not (test.needs_disk_layer or test.needs_link_layer):
+        yield f"--nemesis: a fault waits for a request, but {system.name} has no helper; {hint}"
     for name, request in test.list_fault_requests():
         if HELPER not in request:
             continue
@@ -148,8 +154,8 @@ def _find_helper_problems(test: Test) -> Iterator[str]:
         helper = str(request[HELPER])
         where = f"--nemesis {short(f'{name}:{HELPER}={helper}')}"
         if helper not in list_helper_names(system):
-            hint = f"choose from {', '.join(helpers)}" if helpers else "list it in the adapter's `helpers`"
-            yield f"{where}: {system.name} has no such helper; {hint}"
+            choices = f"choose from {', '.join(helpers)}" if helpers else hint
+            yield f"{where}: {system.name} has no such helper; {choices}"
         elif helper not in helpers:
             yield f"{where}: it is listed in `reachable`, or shares another service's network; choose another fault"
 

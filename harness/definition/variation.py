@@ -79,13 +79,16 @@ def _explore(test: Test, exploration: Exploration) -> Test:
 
     supported = set(situation.faults).difference(situation.unsupported)
     names = [name for name in profiles.list_episode_faults(profile, situation.custom) if name in supported]
-    # Only `upgrade` may have no spec, since `mix` does not have it.
-    intervals = {UpgradeFault.name: specs[0].interval_s} | {spec.name: spec.interval_s for spec in specs}
+    # `upgrade` and `link` may have no spec, since `mix` does not have them.
+    intervals = dict.fromkeys(names, (specs or test.nemesis)[0].interval_s)
+    intervals |= {spec.name: spec.interval_s for spec in specs}
     added = [name for name in _draw_added_faults(test, profile, situation) if name not in names]
     episode_specs = (NemesisSpec(name, _limit_kind(name), intervals[name], named=False) for name in (*names, *added))
     drawn = replace(drawn, nemesis=tuple(episode_specs))
     if profile == profiles.NESTED:
         drawn, asked = _add_clients(drawn, asked, exploration.given)
+        return _allow_retries(drawn, asked)
+    if profile == profiles.REQUESTS:  # a retry must end within its operation, or its result is indeterminate
         return _allow_retries(drawn, asked)
     return draw_preload(replace(drawn, variation=asked), possible, rotation, situation)
 
@@ -171,7 +174,7 @@ def require_named(test: Test) -> None:
     if not test.explore:
         return
     situation = find_situation(test)
-    requested = profiles.list_requested(test.explore)
+    requested = profiles.list_requested(test.explore, situation.has_helpers)
     obstacles = {name: profiles.find_obstacle(name, situation) for name in requested}
     for name in test.explore.profiles:
         # A user who names the group asks for crash points, and not only for the conditions of actions.
@@ -212,6 +215,9 @@ def find_situation(test: Test) -> profiles.Situation:
     custom = list_custom_faults(system)
     if UpgradeFault.name not in (*faults, *excluded, *unsupported):
         faults.append(UpgradeFault.name)
+    has_helpers = test.has_helpers and profiles.LINK not in custom  # a custom fault of that name takes precedence
+    if has_helpers and test.behaviour.has_requests and profiles.LINK not in (*faults, *excluded):
+        faults.append(profiles.LINK)
     return profiles.Situation(
         test.nodes,
         test.has_leader,
@@ -225,6 +231,8 @@ def find_situation(test: Test) -> profiles.Situation:
         restricted=[spec.name for spec in specs if spec.named and spec.given],
         predates_actions=not test.behaviour.has_actions,
         has_conditions=test.behaviour.has_conditions,
+        has_helpers=has_helpers,
+        predates_requests=not test.behaviour.has_requests,
     )
 
 
@@ -242,4 +250,6 @@ def list_unexplored(test: Test) -> dict[str, str]:
     situation = find_situation(test)
     excluded = [name for name in test.system_class.exclude_faults if name not in situation.faults]
     skipped = dict.fromkeys(excluded, "the adapter lists it in `exclude_faults`")
-    return skipped | profiles.describe_impossible(profiles.list_requested(test.explore), situation)
+    return skipped | profiles.describe_impossible(
+        profiles.list_requested(test.explore, situation.has_helpers), situation
+    )

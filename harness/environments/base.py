@@ -35,7 +35,7 @@ from splitbrain.harness.agent.measurements import (
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.environments.digest import Digest
-from splitbrain.harness.environments.points import CrashPoints, PointWatch
+from splitbrain.harness.environments.points import CrashPoints, PointWatch, RequestProxies
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
 from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
 from splitbrain.harness.environments.settings import PacketFilter as PacketFilter
@@ -151,6 +151,9 @@ class HelperProcess(ABC):
 
 class Helpers(ABC):
     """The helpers of a run: services that the nodes use, and that are not under test. See `FaultActions` for errors."""
+
+    proxies: RequestProxies | None = None
+    """None if the run has no link layer. Final after `Machines.setup`."""
 
     @abstractmethod
     def list_separable(self) -> tuple[str, ...]:
@@ -301,7 +304,7 @@ class FaultActions(Runtime):
 
     @property
     def points(self) -> CrashPoints | None:
-        """The crash points of the nodes; None without the disk layer. Final after `Machines.setup`."""
+        """The points of the nodes; None without the disk layer and the link layer. Final after `Machines.setup`."""
         return None
 
     # -- members
@@ -538,7 +541,7 @@ class Deployment(ABC):
 class Environment(Machines, FaultActions, Connections):
     """Where nodes run. Create one for each run; `setup` and `teardown` bracket its use."""
 
-    capabilities = frozenset(Capability) - {Capability.PACKET_REPLAY}
+    capabilities = frozenset(Capability) - {Capability.PACKET_REPLAY, Capability.LINK}
     images: Mapping[str, str] = {}
     """After `setup`: the digests of the system's own images, if nodes run in those, by name or by service."""
 

@@ -1,22 +1,28 @@
-"""The crash points of a run's nodes: moments between file operations, at which the disk layer can hold a node.
+"""The points of a run's nodes: the moments at which a layer can hold a node until a fault has been injected.
 
-`agent.disk_layer.points` is the other side.
+The disk layer holds a node between file operations, and the link layer holds a request to a helper.
+`agent.disk_layer.points` and `agent.link_layer.points` are the other side.
 """
 
 from __future__ import annotations
 
 import re
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec
+
+from splitbrain.harness.agent.link_layer.names import parse_point
 
 ContextsByPoint = Mapping[str, Sequence[str]]
 """Names of points, each with some of its contexts. These tell its calls apart; see `agent.disk_layer.contexts`."""
 
 
 class Point(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A node that was held at the point `name` from about `time_ns` on. `path` is the real path below `node.data`.
+    """A node that was held at the point `name` from about `time_ns` on.
+
+    `path` is the real path below `node.data`, or the real request to a helper.
 
     The `context` is None in runs that were stored without one.
     """
@@ -29,6 +35,10 @@ class Point(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def __str__(self) -> str:
         return f"`{self.name}` on {self.node}"
+
+    @property
+    def is_request(self) -> bool:
+        return parse_point(self.name) is not None
 
     @property
     def pattern(self) -> str:
@@ -47,6 +57,11 @@ def format_exact_pattern(name: str) -> str:
 def is_exact_pattern(pattern: str | None) -> bool:
     """Return whether the pattern is written as in a record. If nothing matches it, the program has probably changed."""
     return pattern is not None and pattern.startswith("^") and pattern.endswith("$")
+
+
+def names_helper(pattern: str) -> bool:
+    """Return whether the pattern begins with a helper, as `after db: COMMIT` does, and so matches only requests."""
+    return re.match(r"\^?((before|after) )?[\w.\\-]+: ", pattern) is not None
 
 
 def format_context_pattern(context: str | None) -> str | None:
@@ -79,7 +94,8 @@ def group_contexts(pairs: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
 class PointWatch(msgspec.Struct, frozen=True):
     """A request to hold each of the nodes at its next point that matches the pattern and is not skipped.
 
-    The call's context must match the pattern `context`, if there is one, and not be skipped either.
+    The call's context must match the pattern `context`, if there is one, and not be skipped either. The point must
+    also match the pattern `within`, if the fault is possible only at some points.
     """
 
     nodes: tuple[str, ...]
@@ -87,57 +103,102 @@ class PointWatch(msgspec.Struct, frozen=True):
     skipped: tuple[str, ...] = ()
     context: str | None = None
     skipped_contexts: ContextsByPoint = {}
+    within: str | None = None
 
     def list_contexts(self, passed: ContextsByPoint) -> list[str]:
         """Return the contexts in which the nodes have passed the points that match the pattern."""
         matching: set[str] = set()
         for point, contexts in add_points_before(passed).items():
-            if re.search(self.pattern, point):
+            if re.search(self.pattern, point) and re.search(self.within or "", point):
                 matching.update(contexts)
         return sorted(matching)
 
 
-class CrashPoints:
-    """The points of all nodes. `call` sends a verb to the disk layer of one. All may raise `EnvironmentFailure`."""
+LayerCall = Callable[[str, str, Mapping[str, object]], Awaitable[object]]
+"""Sends a verb with its arguments to one layer of a node, and returns the reply."""
 
-    def __init__(self, call: Callable[[str, str, Mapping[str, object]], Awaitable[object]]) -> None:
-        self._call = call
+
+class CrashPoints:
+    """The points of all nodes, in the layers that these calls reach. All methods may raise `EnvironmentFailure`."""
+
+    def __init__(self, *layers: LayerCall) -> None:
+        self._layers = layers
+        self._claimed: dict[str, LayerCall] = {}
+        """The layer of the point that was claimed last at each node."""
+
+    async def _call_layers(self, node: str, verb: str, arguments: Mapping[str, object]) -> list[object]:
+        return [await call(node, verb, arguments) for call in self._layers]
 
     async def watch(self, node: str, watch: PointWatch) -> None:
         """Replace the node's watch. It need not be running."""
         arguments = msgspec.structs.asdict(watch)
         del arguments["nodes"]
-        await self._call(node, "watch_points", arguments)
+        await self._call_layers(node, "watch_points", arguments)
 
     async def unwatch(self, node: str) -> ContextsByPoint:
         """End the node's watch, and any hold that was not claimed. Return the points that it came to meanwhile."""
-        return msgspec.convert(await self._call(node, "watch_points", {"pattern": None}), dict[str, list[str]])
+        replies = await self._call_layers(node, "watch_points", {"pattern": None})
+        return {
+            point: contexts
+            for passed in msgspec.convert(replies, list[dict[str, list[str]]])
+            for point, contexts in passed.items()
+        }
 
     async def claim(self, node: str, now_ns: int) -> Point | None:
         """Return the point at which the node is held, if any. It stays there until it is killed or released."""
-        reply = msgspec.convert(await self._call(node, "claim_point", {}), dict[str, str] | None)
-        return None if reply is None else Point(node, reply["name"], reply["path"], now_ns, reply["context"])
+        for call in self._layers:
+            if reply := msgspec.convert(await call(node, "claim_point", {}), dict[str, str] | None):
+                self._claimed[node] = call
+                return Point(node, reply["name"], reply["path"], now_ns, reply["context"])
+        return None
 
     async def find_state(self, node: str) -> str:
         """Return whether the node is still `held` at the claimed point, was `killed` there, or has been `released`."""
-        return str(await self._call(node, "find_hold_state", {}))
+        return str(await self._claimed.get(node, self._layers[0])(node, "find_hold_state", {}))
 
     async def release(self, node: str) -> None:
         """Let the node continue from the claimed point."""
-        await self._call(node, "release_point", {})
+        await self._call_layers(node, "release_point", {})
 
     async def count(self, nodes: Sequence[str]) -> Counter[str]:
         """Return how often the nodes have come to each point since their setup."""
         counts = Counter[str]()
         for node in nodes:
-            counts.update(msgspec.convert(await self._call(node, "count_points", {}), dict[str, int]))
+            for reply in await self._call_layers(node, "count_points", {}):
+                counts.update(msgspec.convert(reply, dict[str, int]))
         return counts
 
     async def count_contexts(self, nodes: Sequence[str]) -> Counter[tuple[str, str]]:
         """Return how often the nodes have come to each pair of a point and a context since their setup."""
         counts = Counter[tuple[str, str]]()
         for node in nodes:
-            reply = msgspec.convert(await self._call(node, "count_contexts", {}), dict[str, dict[str, int]])
-            for point, contexts in reply.items():
-                counts.update({(point, context): count for context, count in contexts.items()})
+            for reply in await self._call_layers(node, "count_contexts", {}):
+                for point, contexts in msgspec.convert(reply, dict[str, dict[str, int]]).items():
+                    counts.update({(point, context): count for context, count in contexts.items()})
         return counts
+
+
+class Disturbance(msgspec.Struct, frozen=True):
+    """A request that the link layer has disturbed. `reply` is the status of the reply that the node did not get."""
+
+    point: str | None
+    context: str
+    request: str
+    reply: str | None
+    is_done: bool
+
+
+class RequestProxies(ABC):
+    """The proxies of the link layer, which can disturb a request. All methods may raise `EnvironmentFailure`."""
+
+    @abstractmethod
+    async def arm(self, node: str, outcome: str, helper: str | None, delay_s: float) -> None:
+        """Disturb the request at the node's claimed point, or else its next suitable write to `helper` or to any."""
+
+    @abstractmethod
+    async def read_disturbance(self, node: str) -> Disturbance | None:
+        """Return the request that the last `arm` has hit; None if it has hit none."""
+
+    @abstractmethod
+    async def disarm(self, node: str) -> None:
+        """Disturb no further request. A disturbance that has begun is still carried out."""

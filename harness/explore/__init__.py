@@ -2,6 +2,7 @@
 
     episodes    the steps of a round, drawn for each round
     sweep       the crash point at which the next episode aims
+    requests    the request to a helper at which the next episode aims
     actions     the operator's action that the next episode interrupts
     conditions  what an episode can have besides its faults, such as slow links
     pairs       the action and the condition of the next episode that has no other fault

@@ -90,6 +90,7 @@ class Episodes(Struct, frozen=True):
             profiles.MAJORITY: self._change_majority,
             profiles.FIRST_START: self._start_first_time,
             profiles.ACTIONS: self._crash_action,
+            profiles.REQUESTS: self._disturb_request,
         }
         return tuple(aimed[profile](aim))
 
@@ -302,6 +303,15 @@ class Episodes(Struct, frozen=True):
 
     def _start_first_time(self, aim: Aim) -> list[str]:
         return [self._reach_while_starting(aim, "any"), *self._crash(aim, "source")]
+
+    # -- requests to helpers
+
+    def _disturb_request(self, aim: Aim) -> list[str]:
+        """Disturb a request, or kill the node that has sent it. Clients go on, so that a retry meets their updates."""
+        reach = self._reach_in_service(aim, "any")
+        if aim.crash == KILL:
+            return [*reach, *self._crash(aim, "source")]
+        return [*reach, f"start link:{aim.crash} on source", "stop link", self._wait(0.5, 1)]
 
     # -- operators' actions
 

@@ -3,7 +3,7 @@
 There is no learning phase: a node is held at the first point that matches a pattern and is not skipped, even at one
 that no run has seen before. Points and kinds of crash are swept together, since a power failure may undo the very
 operation that a kill would expose. An I/O error counts as a kind of crash here. Its point is the one before the call
-that fails.
+that fails. The outcomes of requests to helpers are counted like crashes too, but `explore.requests` chooses them.
 
 Every point is tried once first. The sweep then returns to renames, deletions and truncations, and after that to the
 other points and kinds of crash. Each return to a point aims at the `contexts` in which it was tried least.
@@ -14,12 +14,14 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import filterfalse
 from random import Random
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from splitbrain.harness.agent.link_layer.names import parse_point
 from splitbrain.harness.definition.profiles import ACTIONS, RECOVERY, SERVICE
 from splitbrain.harness.environments.points import ContextsByPoint, format_exact_pattern
 from splitbrain.harness.explore.contexts import Context, Contexts, PointName
@@ -30,6 +32,7 @@ from splitbrain.harness.safety.untrusted import Count, Integer
 Crash = Literal[
     "kill", "lose", "torn",
     "failed-syncs", "failed-sync", "retried-sync", "failed-writes", "failed-write", "full-disk", "refused-write",
+    "lose-reply", "lose-request", "late", "error",
 ]  # fmt: skip
 KILL: Final = "kill"
 CRASHES: Final[tuple[Crash, ...]] = (KILL, "lose", "torn")
@@ -104,7 +107,7 @@ _REPEAT_COST = 1
 _FAILURE_COST = 10
 """A point that has failed costs this much more, so that it is tried only every few sweeps."""
 
-_PASSES_TO_FORGET: Mapping[Crash, int] = {**dict.fromkeys((*CRASHES, *ERRORS), 6), "torn": 10}
+_PASSES_TO_FORGET: Mapping[Crash, int] = {**dict.fromkeys(get_args(Crash), 6), "torn": 10}
 """How many retries must pass before a failure counts as fixed.
 
 A bug may not show every time, least of all after a torn write, and an episode may miss its point.
@@ -266,9 +269,9 @@ class Sweep(Struct):
             is_repeat = lowest > _SECOND_KILL  # even the best points have had their second kill
             aim = self._plan_recovery(aim, random, is_repeat)
         # Several calls may share a point. Aim at those that were crashed least often.
-        return self._skip_tried_contexts(profile, activity, aim)
+        return self.skip_tried_contexts(profile, activity, aim)
 
-    def _skip_tried_contexts(self, profile: str, activity: str, aim: Aim) -> Aim:
+    def skip_tried_contexts(self, profile: str, activity: str, aim: Aim) -> Aim:
         """Return the aim at those contexts of its points that have had its kind of crash least often."""
         points = filter(aim.matches, self.hits.get(profile, ()))
         skipped = {point: self.contexts.list_skipped(profile, activity, point, aim.crash) for point in points}
@@ -338,7 +341,7 @@ class Sweep(Struct):
         """Return the targets for this kind of crash among all points that the sweep has heard of."""
         failed = {failure.point for failure in self.failures}
         points = failed.union(self.seen, *self.reachable.values(), *self.hits.values())
-        return set(_list_targets(points, crash))
+        return set(_list_targets(filterfalse(parse_point, points), crash))
 
     def _list_strays(self, activity: str) -> set[str]:
         """Return the points that no episode has hit or come to, and for which this activity has not waited yet."""
@@ -402,8 +405,8 @@ class Sweep(Struct):
         self.absent[activity] = [point for point in self.absent.get(activity, ()) if point not in passed]
 
     def note_seen(self, points: Iterable[str]) -> None:
-        """Add the points of a finished run."""
-        self.seen = sorted({*self.seen, *points})[:_MAX_SEEN]
+        """Add the file operations among the points of a finished run."""
+        self.seen = sorted({*self.seen, *filterfalse(parse_point, points)})[:_MAX_SEEN]
 
     def note_outcome(self, crash: FailedPoint, has_failed: bool) -> None:
         """Remember that the run failed after this crash, or forget an earlier failure that keeps passing."""

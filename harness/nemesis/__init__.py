@@ -10,6 +10,7 @@ from splitbrain.harness.nemesis.faults.custom import custom_fault_type
 from splitbrain.harness.nemesis.faults.data import DamageFault, WipeFault
 from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.faults.events import EventFault
+from splitbrain.harness.nemesis.faults.link import LinkFault
 from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.faults.packets import PacketsFault
 from splitbrain.harness.nemesis.faults.partition import ClientsFault, PartitionFault
@@ -36,10 +37,14 @@ _FAULT_CLASSES = (
     ShutdownFault,
     WipeFault,
     DamageFault,
+    LinkFault,
 )
 FAULTS: Mapping[str, type[Fault]] = {fault.name: fault for fault in _FAULT_CLASSES}
 
-UNRESERVED_FAULTS = (ShutdownFault.name, WipeFault.name, DamageFault.name)
+EXPLORED_FAULTS = (ShutdownFault.name, WipeFault.name, DamageFault.name)
+"""`explore` selects these faults although `all` does not. A custom fault with such a name cannot have `repeat`."""
+
+UNRESERVED_FAULTS = (*EXPLORED_FAULTS, LinkFault.name)
 """Adapters could define custom faults with these names before they were built in, and such a fault takes precedence.
 
 The built-in classes accept its requests and injections too, so that a stored run can be read without its adapter.

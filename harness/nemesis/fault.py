@@ -186,6 +186,11 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
             else f"{other} is a parameter of {cls.name}:{cls.kind_by_parameter[other]}, not of {kind}"
         )
 
+    @classmethod
+    def restrict_points(cls, request: Mapping[str, object]) -> str | None:
+        """Return a pattern for the only points at which the requested fault is possible; None if it is at any."""
+        return None
+
     takes_minority: ClassVar[bool] = True
     """Whether the fault may take nodes out of service while it is active."""
 

@@ -14,6 +14,7 @@ import msgspec
 from splitbrain.harness.agent.measurements import Listener, PortUse
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.environments.base import Node, NodeObservation, PacketFilter, Pair
+from splitbrain.harness.environments.points import Point
 from splitbrain.harness.nemesis.history import STILL_SERVED_BY, Evidence, with_unproved_nodes
 
 
@@ -108,6 +109,10 @@ class Injection(msgspec.Struct, frozen=True, metaclass=AbstractStruct):
     @abstractmethod
     async def undo(self, cluster: Cluster) -> None:
         """Undo the fault, even if it was applied only in part or not at all. Raises `EnvironmentFailure`."""
+
+    def find_point(self, observed: Observations) -> Point | None:
+        """Return the point that the fault has chosen by itself, without the option `at=`, if any. Pure."""
+        return None
 
     def find_unfinished_undo(self, cluster: Cluster) -> str | None:
         """Describe what `undo` is still doing in the background, if anything. Raises `EnvironmentFailure`."""

@@ -12,7 +12,7 @@ from typing import Annotated
 import msgspec
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis import FAULTS, UNRESERVED_FAULTS, fault_type, sort_fault_names
+from splitbrain.harness.nemesis import EXPLORED_FAULTS, FAULTS, UNRESERVED_FAULTS, fault_type, sort_fault_names
 from splitbrain.harness.nemesis.fault import (
     AT,
     HELPER,
@@ -230,18 +230,20 @@ def _parse_item(item: str, interval_s: float, custom: Collection[str] | None) ->
     if name == ALL:
         return _parse_all(words, interval_s, custom or ())
     if name == EXPLORE and name not in (custom or ()):
-        more = dict.fromkeys([*(custom or ()), *UNRESERVED_FAULTS])  # see `definition` for those that destroy data
+        more = dict.fromkeys([*(custom or ()), *EXPLORED_FAULTS])  # see `definition` for those that destroy data
         return _parse_all([word for word in words if _INTERVAL in word], interval_s, more)
     if name.startswith("-"):
         raise UsageError(f"--nemesis {item}: a fault can be excluded only from {EXPLORE}, as in {EXPLORE},{item}")
     if not is_known_fault(name, custom):
         raise UsageError(f"--nemesis {name}: unknown fault; {_list_choices(custom)}")
     lasting = _LASTING in words
+    if custom is None and name in UNRESERVED_FAULTS and {REPEAT, NO_WAIT}.intersection(words):
+        custom = [name]  # only an adapter's own fault has these options
     try:
         options = _parse_options(fault_type(name, custom), [word for word in words if word != _LASTING])
     except ValueError as error:
         raise UsageError(f"--nemesis {item}: {error}") from error
-    if name in UNRESERVED_FAULTS and (flag := next((word for word in words if word in (REPEAT, NO_WAIT)), None)):
+    if name in EXPLORED_FAULTS and (flag := next((word for word in words if word in (REPEAT, NO_WAIT)), None)):
         # Without its adapter, a stored run would be read as having the built-in fault, which lacks this option.
         raise UsageError(f"--nemesis {item}: a built-in fault has the same name; rename the adapter's to use {flag}")
     interval = options.pop(_INTERVAL, interval_s)

@@ -15,6 +15,7 @@ from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.points import ContextsByPoint, Point, PointWatch, format_choice_pattern
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.background import BackgroundAction
 from splitbrain.harness.nemesis.delays import Delay, StepDelays
 from splitbrain.harness.nemesis.fault import AT, NODES, ON
@@ -36,6 +37,7 @@ from splitbrain.harness.nemesis.scenario import (
     WaitForPoint,
     WaitForUpdate,
     WaitUntilReady,
+    find_fault_at_point,
 )
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.substitution import format_contexts
@@ -90,12 +92,15 @@ class Script(Struct, frozen=True):
         """Return the watch of the step at this index, on these nodes."""
         step = self.steps[index]
         assert isinstance(step, WaitForPoint)
+        spec = find_fault_at_point(self.steps, index)
+        within = fault_type(spec.name).restrict_points(spec.given) if spec else None
+        watch = PointWatch(nodes, step.pattern, within=within)
         if index in self.substitutes:
-            return PointWatch(nodes, step.pattern, context=format_choice_pattern(self.substitutes[index]))
+            return replace(watch, context=format_choice_pattern(self.substitutes[index]))
         is_last = not any(isinstance(later, WaitForPoint) for later in self.steps[index + 1 :])
         if is_last and step.context is None:
-            return PointWatch(nodes, step.pattern, self.skipped, skipped_contexts=self.skipped_contexts)
-        return PointWatch(nodes, step.pattern, context=step.context)
+            return replace(watch, skipped=self.skipped, skipped_contexts=self.skipped_contexts)
+        return replace(watch, context=step.context)
 
 
 class Miss(Struct, frozen=True):
@@ -440,6 +445,8 @@ class ScenarioPlayer:
 
     async def _start(self, fault: RecurringFault, roles: Roles, trigger: Trigger | None, is_episode: bool) -> None:
         name = fault.fault.name
+        if trigger is not None and trigger.point is not None:
+            fault = fault.at_points(trigger.point.pattern)
         request = self._build_request(fault, roles)
         if trigger is not None:
             request[AT if trigger.point else ON] = trigger.kind  # so that the schedule says what the fault followed

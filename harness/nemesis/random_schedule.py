@@ -122,7 +122,8 @@ def _choose_option(fault: RecurringFault, choice: str, options: Mapping[str, int
         for option, weight in options.items()
         if (choice != "kind" or option in fault.kinds) and (fault.has_leader or option not in LEADER_OPTIONS)
     }
-    return random.choices(list(possible), list(possible.values()))[0]
+    weights = list(possible.values()) if any(possible.values()) else None  # the user may name an option of weight 0
+    return random.choices(list(possible), weights)[0]
 
 
 def _is_unproved(completion: Event) -> bool:

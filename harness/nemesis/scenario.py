@@ -210,6 +210,12 @@ def find_first_start(steps: Sequence[Step]) -> WaitForPoint | None:
     return steps[0] if steps and isinstance(steps[0], WaitForPoint) and steps[0].while_starting else None
 
 
+def find_fault_at_point(steps: Sequence[Step], index: int) -> NemesisSpec | None:
+    """Return the first fault that starts while the wait at this index holds a node, if any."""
+    following = next((step for step in steps[index + 1 :] if not isinstance(step, Stop)), None)
+    return following.spec if isinstance(following, Start) else None
+
+
 def awaits_first_update(steps: Sequence[Step]) -> bool:
     return bool(steps) and isinstance(steps[0], WaitForUpdate) and steps[0].is_first
 

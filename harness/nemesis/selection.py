@@ -15,7 +15,7 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.clock_modes import LIBFAKETIME, MONOTONIC
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS, fault_type
-from splitbrain.harness.nemesis.fault import ON, Fault, find_target, has_trigger
+from splitbrain.harness.nemesis.fault import AT, ON, Fault, find_target, has_trigger
 from splitbrain.harness.nemesis.option import NemesisSpec, format_spec
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
@@ -50,6 +50,11 @@ class RecurringFault(msgspec.Struct, frozen=True):
     """
     long_s: float = 0.0
     """The least duration of every third injection, starting with the first."""
+
+    def at_points(self, pattern: str) -> RecurringFault:
+        """Return the fault with only the kinds that are possible at the points which match the pattern, if any are."""
+        kinds = tuple(kind for kind in self.kinds if not self.fault.find_conflict({AT: pattern, "kind": kind}))
+        return msgspec.structs.replace(self, kinds=kinds or self.kinds)
 
     @property
     def has_trigger(self) -> bool:

@@ -170,12 +170,13 @@ class TriggerScheduler:
         """
         name = fault.fault.name
         mean_s = min(build_cycle(fault).on_s, self._limit_s / 10)
-        watch = PointWatch(self._environment.nodes, str(fault.given[AT]))
+        pattern = str(fault.given[AT])
         last_ns = self._deadlines.last_begin_ns
         hits: list[tuple[str, str]] = []
         search_ns = int(_CONTEXT_SEARCH_SHARE * self._limit_s * 1e9)
         while await self._sleep((0.5 + self._random.random()) * mean_s):
-            request = random_request(fault, self._random)
+            request = random_request(fault.at_points(pattern), self._random)
+            watch = PointWatch(self._environment.nodes, pattern, within=fault.fault.restrict_points(request))
             completion = None
             if hits and search_ns > 0:
                 began_ns = self._environment.now_ns()
@@ -360,7 +361,8 @@ class TriggerScheduler:
         return completion
 
     def _build_watch(self, window: FaultWindow) -> PointWatch:
-        return PointWatch(self._environment.nodes, str(window.asked[AT]), context=window.context)
+        within = fault_type(window.fault).restrict_points(window.asked)
+        return PointWatch(self._environment.nodes, str(window.asked[AT]), context=window.context, within=within)
 
     async def _start_as_scheduled(self, window: FaultWindow, watch: PointWatch, until_ns: int) -> Completion | None:
         resolved = None if _is_at_source(window) else window.resolved

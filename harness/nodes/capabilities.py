@@ -34,6 +34,8 @@ class Capability(StrEnum):
     DISK = "disk"
     DATA = "data"
     """The run has created the nodes' data directories, and so may wipe and damage them."""
+    LINK = "link"
+    """A proxy can carry the nodes' connections to their helpers."""
     MEMBERSHIP = "membership"
     """Nodes can leave the cluster, and new ones can join it."""
     TRANSFER = "transfer"

@@ -13,6 +13,7 @@ from splitbrain.harness.definition.variation import list_unexplored
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.faults.disk import DiskFault
+from splitbrain.harness.nemesis.faults.link import LinkFault
 from splitbrain.harness.nemesis.scenario import WaitForLog
 from splitbrain.harness.nemesis.selection import (
     RecurringFault,
@@ -47,11 +48,14 @@ async def select_session_faults(session: Session) -> tuple[Sequence[RecurringFau
     layers = test.select_layers(session.system)
     if test.needs_disk_layer:
         layers |= {DiskFault.name}
+    if test.needs_link_layer:
+        layers |= {LinkFault.name}
     session.observations.layers = {name: obstacles.get(fault_type(name).capability) for name in sorted(layers)}
-    if request := test.disk_layer_request:
-        reason = await session.cluster.describe_missing_points()
-        if reason:
-            raise UsageError(f"{request} are not possible: {reason}")
+    if (request := test.required_of_disk_layer) and (reason := await session.cluster.describe_missing_points()):
+        raise UsageError(f"{request} are not possible: {reason}")
+    if test.names_points and environment.points is None:
+        reason = await session.cluster.describe_missing_points(at_requests=True)
+        raise UsageError(f"points at requests are not possible: {reason}")
     return faults, skipped | list_unexplored(test)
 
 

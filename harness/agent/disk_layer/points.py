@@ -10,7 +10,6 @@ the same as the previous point. So it is not counted, and only a pattern that sp
 from __future__ import annotations
 
 import errno
-import re
 import threading
 import time
 from collections import Counter, defaultdict
@@ -19,6 +18,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
+from ..holds import MAX_HOLD_S, MAX_POINTS, Watch, count_context
 from ..measurements import HELD, KILLED, RELEASED
 from . import protocol
 from .connection import Connection, Handler, Request
@@ -38,15 +38,6 @@ VERBS = (
     "count_contexts",
     "has_viewer_written",
 )
-
-MAX_HOLD_S = 7.0
-"""Less than the 10 s after which a daemon counts as failed, since some of its verbs may wait for a held call."""
-
-MAX_POINTS = 1000
-"""A program whose file names all differ has no end of points. Those beyond this number are ignored."""
-
-MAX_CONTEXTS = 32
-"""How many contexts of a point are reported. A node can be held in further ones all the same."""
 
 _KILL_POLL_S = 0.005
 _NEED_SPACE = (Opcode.WRITE, Opcode.CREATE, Opcode.FALLOCATE)
@@ -70,18 +61,6 @@ class _Hold:
     calls: list[_Call] = field(default_factory=list)
 
 
-class _Watch(NamedTuple):
-    pattern: re.Pattern[str]
-    skipped: frozenset[str]
-    context: re.Pattern[str]
-    skipped_contexts: Mapping[str, Collection[str]]
-
-    def matches(self, point: str, context: str) -> bool:
-        if point in self.skipped or context in self.skipped_contexts.get(point, ()):
-            return False
-        return bool(self.pattern.search(point) and self.context.search(context))
-
-
 class CrashPoints:
     """The verbs and `run_timers` take the daemon's lock themselves."""
 
@@ -92,7 +71,7 @@ class CrashPoints:
         self._counts: Counter[str] = Counter()
         self._contexts = Contexts()
         self._context_counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
-        self._watch: _Watch | None = None
+        self._watch: Watch | None = None
         self._passed: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self._hold: _Hold | None = None
         self._claimed: _Hold | None = None
@@ -117,6 +96,7 @@ class CrashPoints:
         skipped: Collection[str] = (),
         context: str | None = None,
         skipped_contexts: Mapping[str, Collection[str]] | None = None,
+        within: str | None = None,
     ) -> dict[str, list[str]]:
         """Hold the node at the next point that matches and is not skipped. The watch survives restarts.
 
@@ -126,8 +106,7 @@ class CrashPoints:
         with self._has_hold:
             self._watch = None
             if pattern is not None:
-                wanted_context = re.compile(context or "")
-                self._watch = _Watch(re.compile(pattern), frozenset(skipped), wanted_context, skipped_contexts or {})
+                self._watch = Watch.compile(pattern, skipped, context, skipped_contexts, within)
             if self._hold is not self._claimed:
                 self._end_hold(RELEASED)
             if pattern is not None:
@@ -235,9 +214,9 @@ class CrashPoints:
         if self.is_skipping or (len(self._counts) >= MAX_POINTS and point not in self._counts):
             return False
         self._counts[point] += 1
-        _count_context(self._context_counts[point], context)
+        count_context(self._context_counts[point], context)
         if self._watch is not None:
-            _count_context(self._passed[point], context)
+            count_context(self._passed[point], context)
         return self._hold_if_watched(point, context, path)
 
     def _hold_if_watched(self, point: str, context: str, path: bytes) -> bool:
@@ -269,8 +248,3 @@ class CrashPoints:
             hold.state = state
             for call in hold.calls:
                 call.resume()
-
-
-def _count_context(counts: Counter[str], context: str) -> None:
-    if context in counts or len(counts) < MAX_CONTEXTS:
-        counts[context] += 1

@@ -24,6 +24,8 @@ from .rules import discovery_rules, probe_match
 
 _IPV4 = "iptables"
 _IPV6 = "ip6tables"
+_FILTER = "filter"
+NAT = "nat"
 _HOOKS = ("INPUT", "OUTPUT")
 _CATCHING_TARGETS = {"DROP", "NFQUEUE"}
 _COPYING_TARGETS = {"TEE"}
@@ -143,20 +145,29 @@ class Filters:
                         counts.observed[kind][address] += packets
         return counts
 
-    def supports_rules(self, rules: Sequence[str], program: str = _IPV4) -> bool:
+    def redirect(self, kind: str, rules: Sequence[str]) -> None:
+        """Replace the rules of a chain in the table `nat`, and jump to it from OUTPUT. No rules remove the chain."""
+        chain = self.chain(kind)
+        exists = f"\n:{chain} " in _dump_rules(_IPV4, NAT)
+        removal = [f"-D OUTPUT -j {chain}", f"-F {chain}", f"-X {chain}"] if exists else []
+        creation = [f":{chain} - [0:0]", *rules, f"-I OUTPUT 1 -j {chain}"] if rules else []
+        for lines in filter(None, (removal, creation)):
+            _commit_rules(_IPV4, lines, table=NAT)
+
+    def supports_rules(self, rules: Sequence[str], program: str = _IPV4, table: str = _FILTER) -> bool:
         """Return whether the kernel accepts these rules for the scratch chain "try", through which no packet passes."""
         chain = self.chain("try")
         try:
-            _commit_rules(program, [f":{chain} - [0:0]", *rules])
+            _commit_rules(program, [f":{chain} - [0:0]", *rules], table=table)
         except FilterError:
             return False
-        _commit_rules(program, [f"-F {chain}", f"-X {chain}"])
+        _commit_rules(program, [f"-F {chain}", f"-X {chain}"], table=table)
         return True
 
 
-def _dump_rules(program: str) -> str:
-    """Return the filter table with its packet counters, as printed by `<program>-save`."""
-    return _run_command([f"{program}-save", "-c", "-t", "filter"])
+def _dump_rules(program: str, table: str = _FILTER) -> str:
+    """Return the table with its packet counters, as printed by `<program>-save`."""
+    return _run_command([f"{program}-save", "-c", "-t", table])
 
 
 def _has_chain(program: str, chain: str) -> bool:
@@ -173,10 +184,10 @@ def _remove_chain(program: str, chain: str) -> bool:
     return existed
 
 
-def _commit_rules(program: str, lines: Sequence[str], at_ns: int | None = None) -> None:
+def _commit_rules(program: str, lines: Sequence[str], at_ns: int | None = None, table: str = _FILTER) -> None:
     """Commit the lines with iptables-restore, which is started early so that it only has to read them at `at_ns`."""
     command = [f"{program}-restore", "--wait", f"{scale_to_load(_LOCK_WAIT_S):.0f}", "--noflush"]
-    _run_command(command, "\n".join(["*filter", *lines, "COMMIT", ""]), at_ns)
+    _run_command(command, "\n".join([f"*{table}", *lines, "COMMIT", ""]), at_ns)
 
 
 def _run_command(command: list[str], script: str = "", at_ns: int | None = None) -> str:

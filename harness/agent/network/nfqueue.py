@@ -98,6 +98,8 @@ class Packet(NamedTuple):
     size: int
     """In bytes, including the IP header."""
     mark: int
+    head: bytes = b""
+    """The beginning of the packet, if the queue copies more than it needs for the size."""
 
 
 class PacketVerdict(NamedTuple):
@@ -115,14 +117,14 @@ class QueueSocket:
     many. Raises OSError with the kernel's reason, such as EPERM or EBUSY if another process owns the queue.
     """
 
-    def __init__(self, number: int, max_length: int) -> None:
+    def __init__(self, number: int, max_length: int, copied_bytes: int = _COPIED_BYTES) -> None:
         self.number = number
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
         try:
             self._enlarge_receive_buffer()
             # Do not report a full buffer as an error: the packets have passed, and their missing ids show it.
             self._socket.setsockopt(_SOL_NETLINK, _NETLINK_NO_ENOBUFS, 1)
-            self._configure(configuration_message(number, max_length))
+            self._configure(configuration_message(number, max_length, copied_bytes))
         except OSError:
             self._socket.close()
             raise
@@ -165,7 +167,7 @@ class QueueSocket:
         self._socket.close()
 
 
-def configuration_message(number: int, max_length: int) -> bytes:
+def configuration_message(number: int, max_length: int, copied_bytes: int = _COPIED_BYTES) -> bytes:
     """Return the message that binds and configures the queue.
 
     It does not request large segments (GSO), so the kernel splits them first: packets are as they would be on the wire.
@@ -175,7 +177,7 @@ def configuration_message(number: int, max_length: int) -> bytes:
         NLM_F_REQUEST | _NLM_F_ACK,
         number,
         encode_attribute(_NFQA_CFG_CMD, _CFG_CMD.pack(_NFQNL_CFG_CMD_BIND, socket.AF_INET)),
-        encode_attribute(_NFQA_CFG_PARAMS, _CFG_PARAMS.pack(_COPIED_BYTES, _NFQNL_COPY_PACKET)),
+        encode_attribute(_NFQA_CFG_PARAMS, _CFG_PARAMS.pack(copied_bytes, _NFQNL_COPY_PACKET)),
         encode_attribute(_NFQA_CFG_QUEUE_MAXLEN, _U32.pack(max_length)),
         encode_attribute(_NFQA_CFG_MASK, _U32.pack(_NFQA_CFG_F_FAIL_OPEN)),
         encode_attribute(_NFQA_CFG_FLAGS, _U32.pack(_NFQA_CFG_F_FAIL_OPEN)),
@@ -205,6 +207,7 @@ def parse_packet(datagram: bytes) -> Packet | None:
     packet_id = 0
     size = 0
     mark = 0
+    head = b""
     for attribute, start, end in parse_attributes(datagram, _ATTRIBUTES_OFFSET):
         if attribute == _NFQA_PACKET_HDR:  # struct nfqnl_msg_packet_hdr: id, protocol, hook
             (packet_id,) = _U32.unpack_from(datagram, start)
@@ -214,7 +217,8 @@ def parse_packet(datagram: bytes) -> Packet | None:
             size = max(size, *_U32.unpack_from(datagram, start))
         elif attribute == _NFQA_PAYLOAD:  # the whole packet, unless there is a CAP_LEN
             size = max(size, end - start)
-    return Packet(packet_id, size, mark)
+            head = datagram[start:end] if end - start > _COPIED_BYTES else b""
+    return Packet(packet_id, size, mark, head)
 
 
 def _queue_message(kind: int, flags: int, number: int, *attributes: bytes) -> bytes:

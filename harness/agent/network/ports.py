@@ -17,6 +17,7 @@ from ..deadline import Deadline
 from ..measurements import Listener
 from ..processes.procfs import ProcessState, all_pids, read_process_state
 from .netlink import DUMP, encode_message, receive_dump
+from .rules import PROXY_ADDRESS
 
 _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
@@ -79,8 +80,9 @@ class Port:
         )
 
     def list_other_endpoints(self, probe_port: int) -> list[str]:
-        """Return each `ADDRESS:PORT` on which anything in this network namespace listens, except Docker's resolver.
+        """Return each `ADDRESS:PORT` on which anything in this network namespace listens.
 
+        Docker's resolver and the proxy of the link layer are left out.
         Returns none if the port is open for UDP, over which a node may serve its clients. Raises OSError.
         """
         tables = "".join(path.read_text(encoding="ascii") for path in Path("/proc/net").glob("udp*"))
@@ -88,7 +90,7 @@ class Port:
         if self._number != probe_port and re.search(rf"(?m)^ *\d+: \w+:{self._number:04X} ", tables):
             return []
         sockets = sorted((port, str(address)) for port, address, _ in _list_listening_sockets())
-        return [f"{address}:{port}" for port, address in sockets if address != _DOCKER_RESOLVER]
+        return [f"{address}:{port}" for port, address in sockets if address not in (_DOCKER_RESOLVER, PROXY_ADDRESS)]
 
     def _find_sockets(self) -> frozenset[int]:
         """Return the inodes of the sockets that listen on the port."""

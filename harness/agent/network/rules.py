@@ -27,6 +27,12 @@ _FIRST_BIT = 16
 _DISCOVERY_TYPES = (*range(130, 138), 143)
 """The types of ICMPv6 by which kernels find neighbours, routers and multicast listeners."""
 
+PROXY_ADDRESS = "127.0.0.12"
+"""Where the proxy of the link layer listens. An address of its own tells its socket from the node's sockets."""
+DIRECT_MARK = 0x400
+PROXIED_MARK = 0x800
+"""The bits of the firewall mark that send a connection to a helper directly, or through the proxy."""
+
 
 class QueueMarks(NamedTuple):
     """The bits of the firewall mark by which one queue marks its packets."""
@@ -57,6 +63,15 @@ def contact_rules(chain: str, destinations: Sequence[str]) -> list[str]:
     """Return rules that only count the attempts to connect to each of `destinations`. A reply is no such attempt."""
     openings = ("-p tcp --syn", "-p udp -m conntrack --ctstate NEW")
     return [f"-A {chain} -d {destination} {opening}" for destination in destinations for opening in openings]
+
+
+def proxy_rules(chain: str, helpers: Sequence[str], queue_number: int, port: int) -> list[str]:
+    """Return rules for OUTPUT of the table `nat`, by which the link layer chooses the way of each connection."""
+    return [
+        f"-A {chain} -m mark --mark {DIRECT_MARK:#x}/{DIRECT_MARK:#x} -j RETURN",
+        f"-A {chain} -p tcp -m mark --mark {PROXIED_MARK:#x}/{PROXIED_MARK:#x} -j DNAT --to {PROXY_ADDRESS}:{port}",
+        f"-A {chain} -d {','.join(helpers)} -p tcp --syn -j NFQUEUE --queue-num {queue_number} --queue-bypass",
+    ]
 
 
 def counting_rules(chain: str, sources: Sequence[str], probe_port: int) -> list[str]:

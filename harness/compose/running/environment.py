@@ -58,6 +58,7 @@ from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.systems.commands import ask_adapter
+from splitbrain.harness.systems.helpers import list_helper_names
 
 _COMPOSE_TIMEOUT_S = 300.0
 _GRACE_S = 30.0
@@ -231,8 +232,14 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         await self._create_services()
         if Capability.PARTITION in self.capabilities:
             await self._dependencies.watch_nodes()
+        await self._layers.install_proxies({name: self._addresses[name] for name in self._list_proxied_helpers()})
         self._prepare_clients()
         await self._start_until_nodes_run()
+
+    def _list_proxied_helpers(self) -> list[str]:
+        """Return the helpers that own their addresses, and that the fault `link` may hit."""
+        listed = list_helper_names(type(self._system), only_separable=True)
+        return [name for name in self._dependencies.list_separable() if name in listed]
 
     async def _require_faults(self) -> None:
         """Rule out the layers that cannot work. Raises `UsageError` if the user has asked for an impossible fault."""

@@ -36,7 +36,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
     """
 
     capabilities = UnmodifiedImageEnvironment.capabilities | {
-        *(Capability.CPU_QUOTA, Capability.UPGRADE, Capability.DATA, Capability.MEMBERSHIP)
+        *(Capability.CPU_QUOTA, Capability.UPGRADE, Capability.DATA, Capability.MEMBERSHIP, Capability.LINK)
     }
     _linux_capabilities: ClassVar[Mapping[str, Collection[str]]] = {
         DISK: ("SYS_ADMIN", "SYS_CHROOT"),

@@ -54,7 +54,7 @@ class LocalEnvironment(AgentEnvironment):
     """An environment of real processes behind a real packet filter, without root and without containers."""
 
     name: ClassVar[str] = "local"
-    capabilities = AgentEnvironment.capabilities - {Capability.CPU_QUOTA}
+    capabilities = AgentEnvironment.capabilities - {Capability.CPU_QUOTA} | {Capability.LINK}
     _private_directory = "/tmp"
 
     def __init__(

@@ -117,7 +117,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         """`disk_megabytes` is the size of a tmpfs for each node's data, which a fault may fill.
 
         Without it, the node's file layer simulates a full disk. `clock` is one of `clock_modes.CLOCKS`.
-        `layers` names the faults, `disk` and `clock`, that a layer beside each node has to inject.
+        `layers` names the faults, `disk`, `clock` and `link`, that a layer beside each node has to inject.
         """
         AsyncioRuntime.__init__(self)
         Environment.__init__(self, nodes, say)
@@ -190,6 +190,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             obstacles[Capability.CLOCK] = reason
         for layer, problem in self._layers.obstacles.items():
             obstacles |= dict.fromkeys(LAYER_CAPABILITIES[layer], problem)
+        if reason := self._layers.proxies.obstacle:
+            obstacles[Capability.LINK] = reason
         if (reason := self._find_upgrade_obstacle() or await self._check_upgraded_commands()) is not None:
             obstacles[Capability.UPGRADE] = reason
         if changes_singly(self._system) and any(self.location(node) != self._locations[node] for node in self.nodes):
@@ -326,7 +328,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         return {name: location.address for name, location in self._helper_locations.items()}
 
     async def _start_helpers(self) -> None:
-        """Start the adapter's helpers in order, each when the one before it is ready."""
+        """Start the adapter's helpers in order, each when the one before it is ready, and then the link layer."""
         answers = get_run_state(self._system).answers
         for name, helper in self._listed_helpers.items():
             command = read_command(self._system.name, helper, self._locate(name))
@@ -335,6 +337,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             answers.note("files", helper.files)
             program = await self._create_helper_program(name, command)
             await self._adapter_helpers.set_up(program, self._system.startup_timeout_s)
+        if self._listed_helpers:
+            await self._layers.install_proxies(self._get_helper_addresses())
 
     async def _create_helper_program(self, name: str, command: list[str]) -> HelperProgram:
         return AgentProgram(name, self._listed_helpers[name], command, self._call_agent, self)

@@ -1,4 +1,4 @@
-"""The disk and clock layers of a run's nodes, which inject these faults into programs that have no support for them.
+"""The layers of a run's nodes, which inject disk, clock and link faults into programs that have no support for them.
 
 The layers themselves are daemons beside each node; see `agent.layers`.
 """
@@ -15,10 +15,11 @@ import msgspec
 from msgspec.structs import asdict
 
 from splitbrain.harness.agent.data_files import list_data_paths
-from splitbrain.harness.agent.layers import CLOCK, DISK
+from splitbrain.harness.agent.layers import CLOCK, DISK, LINK
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node
 from splitbrain.harness.environments.clock_modes import MONOTONIC, NO_CLOCK_READ
-from splitbrain.harness.environments.points import CrashPoints
+from splitbrain.harness.environments.points import CrashPoints, LayerCall
+from splitbrain.harness.environments.real.proxies import NodeProxies
 from splitbrain.harness.environments.real.rpc import AgentCall
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.environments.stray_data import StrayDataSearch
@@ -43,7 +44,9 @@ class NodeLayers:
         disk_random: Mapping[Node, Random],
     ) -> None:
         """`logs` are the adapter's. Faults spare those below `node.data`, since they are evidence about the node."""
-        self.wanted = frozenset(wanted)
+        self.wanted = frozenset(wanted) - {LINK}  # the link layer changes neither how nodes start nor their files
+        self.proxies = NodeProxies(environment.nodes, call_agent, is_wanted=LINK in wanted)
+        self.points: CrashPoints | None = None
         self.obstacles: dict[str, str] = {}
         """Why each of the layers that cannot work here has been ruled out."""
         self._environment = environment
@@ -103,6 +106,23 @@ class NodeLayers:
                 for node in targets or self._environment.nodes
             )
             self._installed = self.wanted
+            self._connect_points()
+
+    async def install_proxies(self, addresses: Mapping[str, str]) -> None:
+        """Install the link layer, if it is wanted, for the helpers with these addresses. No node may be running."""
+        await self.proxies.install(addresses)
+        if self.proxies.is_installed:
+            assert self._environment.helpers is not None
+            self._environment.helpers.proxies = self.proxies
+            self._connect_points()
+
+    def _connect_points(self) -> None:
+        calls: list[LayerCall] = []
+        if self.has_disk:
+            calls.append(lambda node, verb, arguments: self._call(node, DISK, verb, **arguments))
+        if self.proxies.is_installed:
+            calls.append(self.proxies.call)
+        self.points = CrashPoints(*calls) if calls else None
 
     async def _call(self, node: Node, layer: str, verb: str, **arguments: object) -> object:
         return await self._call_agent(node, "call_layer", layer=layer, method=verb, arguments=arguments)
@@ -127,12 +147,8 @@ class NodeLayers:
             await gather_all(self.set_clock(node, ClockSetting()) for node in self._environment.nodes)
         if self.has_disk and self._environment.first_start_watch is None:
             await gather_all(self._call_agent(node, "sync_baseline") for node in self._environment.nodes)
-
-    @property
-    def points(self) -> CrashPoints | None:
-        if not self.has_disk:
-            return None
-        return CrashPoints(lambda node, verb, arguments: self._call(node, DISK, verb, **arguments))
+        if self.proxies.is_installed and self._environment.first_start_watch is None:
+            await gather_all(self._call(node, LINK, "count_points", reset=True) for node in self._environment.nodes)
 
     async def prepare_first_start(self, node: Node) -> None:
         """If the first start is tested, make the node's setup durable. Watch only the last node that is set up.
@@ -141,15 +157,18 @@ class NodeLayers:
         """
         if (watch := self._environment.first_start_watch) is None or (points := self.points) is None:
             return
-        await self._call_agent(node, "sync_baseline")
+        if self.has_disk:
+            await self._call_agent(node, "sync_baseline")
         self._set_up.add(node)
         if node in watch.nodes and self._set_up.issuperset(watch.nodes):
             await points.watch(node, watch)
 
     async def note_kill(self, node: Node) -> None:
-        """Tell the disk layer, if there is one, that processes of the node have been killed."""
+        """Tell the layers that can hold a node that processes of the node have been killed."""
         if self.has_disk:
             await self._call(node, DISK, "note_kill")
+        if self.proxies.is_installed:
+            await self._call(node, LINK, "note_kill")
 
     @asynccontextmanager
     async def maintenance(self, node: Node) -> AsyncIterator[None]:
@@ -235,13 +254,13 @@ class NodeLayers:
 
     async def find_failure(self, needs_disk: bool) -> str | None:
         """See `Machines.find_layer_failure`."""
-        nodes = self._environment.nodes if self._installed else ()
+        nodes = self._environment.nodes if self._installed or self.proxies.is_installed else ()
         try:
             replies = await gather_all(self._call_agent(node, "layer_problems") for node in nodes)
             for node, problems in zip(nodes, msgspec.convert(replies, list[list[str]]), strict=True):
                 if problems:
                     return f"{node}: {short(problems[0], 300)}"
-            if side_effect := await self._find_side_effect(nodes):
+            if self._installed and (side_effect := await self._find_side_effect(nodes)):
                 return side_effect
             if needs_disk and self._disks and (unused := (await self.find_unused()).get(DISK)):
                 return f"{unused}: keep the system's data there, or leave out disk faults"

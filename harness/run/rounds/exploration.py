@@ -91,7 +91,8 @@ class ExploredScripts:
         if not self._sweeps_pairs and (reason := self._points.find_reason_to_give_up()):
             return reason
         had_points = self._has_points
-        no_points = await cluster.describe_missing_points() if had_points else self._situation.no_points
+        at_requests = self._profile == profiles.REQUESTS
+        no_points = await cluster.describe_missing_points(at_requests) if had_points else self._situation.no_points
         self._situation = replace(self._situation, faults=[fault.fault.name for fault in faults], no_points=no_points)
         self._conditions.plan(self._situation)
         self._points.plan(self._situation, self._conditions.possible.keys())
@@ -104,6 +105,9 @@ class ExploredScripts:
         # A fault is missing. If the nodes lack the disk layer, say why.
         cause = (await cluster.environment.find_obstacles()).get(Capability.DISK)
         return f"{obstacle}: {cause}" if cause else obstacle
+
+    async def prepare_round(self, cluster: Cluster) -> None:
+        await self._points.count_requests(cluster.environment)
 
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
         test = self._test

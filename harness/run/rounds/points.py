@@ -20,6 +20,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.explore.actions import list_items
 from splitbrain.harness.explore.episodes import LEARNING_S, SERVICE_WAIT_S
 from splitbrain.harness.explore.memory import Memory
+from splitbrain.harness.explore.requests import OUTCOMES, RequestSweep
 from splitbrain.harness.explore.sweep import (
     CRASHES,
     ERRORS,
@@ -78,6 +79,7 @@ class PointRounds:
         self._has_many_keys = bool(test.draws_preload or test.preload)
         self._failed = FailedPoints(test, directory, memory, self._has_many_keys)
         self._situation = find_situation(test)
+        self._requests = RequestSweep()
         self._aim: Aim | None = None
         self._hits_before_retry = 0
         self._misses: list[str | None] = []
@@ -99,6 +101,11 @@ class PointRounds:
         if not self.substitutes.is_pending:
             self._aim = None
 
+    async def count_requests(self, environment: Environment) -> None:
+        """Learn which requests the nodes send. There are few, and they come all the time, so a run can know them."""
+        if self._profile == profiles.REQUESTS and environment.points is not None:
+            self._requests.note_counts(await environment.points.count(environment.nodes))
+
     def find_retry(self) -> Aim | None:
         """Return the aim of the failed point that `choose_aim` would retry, if there is one."""
         return self._choose_retry(self._memory.read(), is_undisturbed=False)
@@ -108,11 +115,15 @@ class PointRounds:
         with self._memory.open() as sweep:
             aim = self._choose_retry(sweep, is_undisturbed=False)
             if aim is None:
-                name, activity = name_sweep(self._profile, action), self._name_activity(action)
-                aim = self._failed.avoid(sweep).choose(name, activity, self._crashes, self._random)
-                aim = replace(aim, action=action)
+                aim = replace(self._choose_new_aim(self._failed.avoid(sweep), action), action=action)
         self._aim = aim
         return aim
+
+    def _choose_new_aim(self, sweep: Sweep, action: str | None) -> Aim:
+        name, activity = name_sweep(self._profile, action), self._name_activity(action)
+        if self._profile == profiles.REQUESTS:
+            return sweep.skip_tried_contexts(name, activity, self._requests.choose(sweep, self._crashes, self._random))
+        return sweep.choose(name, activity, self._crashes, self._random)
 
     def choose_power_failure(self, passed: ContextsByPoint, has_updates: bool) -> Aim | None:
         """Learn the points that a first start has `passed`. Aim at its files, unless the nodes have written nothing."""
@@ -229,6 +240,7 @@ class PointRounds:
         self._misses.append(played.problem)
         if played.miss is not None and (aim.first is None or played.point is not None):
             activity = self._name_activity(aim.action)
+            self._requests.note_miss(aim)
             with self._memory.open() as sweep:
                 sweep.note_miss(activity, played.passed, aim)
                 sweep.contexts.note_miss(activity, played.passed)
@@ -300,11 +312,14 @@ class PointRounds:
     def _crashes(self) -> list[Crash]:
         if self._profile == profiles.ERRORS:
             return [*ERRORS]
+        if self._profile == profiles.REQUESTS:
+            return [outcome for outcome in OUTCOMES if outcome != KILL or KILL in self._situation.faults]
         return [crash for crash in CRASHES if crash == KILL or crash in self.power_failures]
 
     @property
     def _crashes_of_any_profile(self) -> Collection[str]:
-        return (KILL, *self.power_failures, *ERRORS)
+        of_requests = self._crashes if self._profile == profiles.REQUESTS else OUTCOMES
+        return (*of_requests, *self.power_failures, *ERRORS)
 
     def _name_activity(self, action: str | None) -> str:
         """Return what the nodes are doing, which decides the points that they come to. Errors hit normal service."""

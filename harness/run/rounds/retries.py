@@ -144,7 +144,7 @@ class FailedPoints:
             return []
         assert self._test.explore
         situation = find_situation(self._test)
-        requested = profiles.list_requested(self._test.explore)
+        requested = profiles.list_requested(self._test.explore, situation.has_helpers)
         possible = [profile for profile in requested if not profiles.find_obstacle(profile, situation)]
         return [
             failure

@@ -36,6 +36,9 @@ class ScenarioScripts:
     async def find_obstacle(self, cluster: Cluster, faults: Sequence[RecurringFault]) -> None:
         return None
 
+    async def prepare_round(self, cluster: Cluster) -> None:
+        pass
+
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
         if self.substitutes.is_pending:
             return self.substitutes.choose_script()

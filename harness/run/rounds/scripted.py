@@ -83,7 +83,9 @@ class ScriptedRounds(RoundSource):
         session.record_skipped(f"profile {session.test.profile}", obstacle)
         # Profiles choose their disk faults and their conditions with care. A system need not survive the other kinds.
         names = set(profiles.list_episode_faults(str(session.test.profile), list_custom_faults(session.system)))
-        actors.faults = [fault for fault in actors.faults if fault.fault.name in names - {DiskFault.name}]
+        actors.faults = [
+            fault for fault in actors.faults if fault.fault.name in names - {DiskFault.name, profiles.LINK}
+        ]
         return TimedRound(session)
 
     # -- the main phase
@@ -108,6 +110,7 @@ class ScriptedRounds(RoundSource):
 
     async def _choose_script(self) -> Script:
         session = self._session
+        await self._scripts.prepare_round(session.cluster)
         return self._scripts.choose_script(session.cluster, patience_s=session.test.recovery_limit_s / 2)
 
     def _has_deferred_probes(self) -> bool:

@@ -38,6 +38,9 @@ class ScriptSource(Protocol):
     async def find_obstacle(self, cluster: Cluster, faults: Sequence[RecurringFault]) -> str | None:
         """Return why the rounds cannot be played with these faults, if that is known by now."""
 
+    async def prepare_round(self, cluster: Cluster) -> None:
+        """Find out from the nodes what `choose_script` needs to know."""
+
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
         """Return the steps of the next round. `patience_s` bounds each of their waits for the cluster."""
 

@@ -12,7 +12,12 @@ from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import
 from splitbrain.harness.errors import missing_package, needs_linux
 from splitbrain.harness.nodes.capabilities import Capability
 
-CAPABILITIES: Final = frozenset(Capability) - {Capability.MEMORY, Capability.CPU_QUOTA, Capability.PACKET_REPLAY}
+CAPABILITIES: Final = frozenset(Capability) - {
+    Capability.MEMORY,
+    Capability.CPU_QUOTA,
+    Capability.PACKET_REPLAY,
+    Capability.LINK,
+}
 
 _MIN_LINUX: Final = (5, 14)
 """From this version on, a seccomp listener can answer a call with a descriptor."""

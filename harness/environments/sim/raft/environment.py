@@ -93,6 +93,7 @@ class SimEnvironment(SimulatedEnvironment):
     has_processes = False
     policy = IN_PROCESS
     capabilities = frozenset(Capability) - {
+        Capability.LINK,
         Capability.MEMORY,
         Capability.CPU_QUOTA,
         Capability.CUSTOM,

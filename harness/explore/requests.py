@@ -1,0 +1,98 @@
+"""Choose the request and the outcome for the next episode of `points-requests`. This module does no I/O.
+
+Every write gets one outcome before any write gets a second, since a lost reply alone exposes most bugs. Commits and
+conditional writes come before other writes, and reads come last. The tries are counted in the `Sweep`, like crashes.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from random import Random
+from typing import Final, NamedTuple
+
+from splitbrain.harness.agent.link_layer.names import (
+    AFTER,
+    ERROR,
+    LATE,
+    LOSE_REPLY,
+    LOSE_REQUEST,
+    POINTS_BY_OUTCOME,
+    READ_MARK,
+    parse_point,
+)
+from splitbrain.harness.definition.profiles import REQUESTS
+from splitbrain.harness.explore.sweep import KILL, Aim, Crash, Sweep
+
+OUTCOMES: Final[tuple[Crash, ...]] = (LOSE_REPLY, LATE, ERROR, KILL, LOSE_REQUEST)
+"""What can happen at a write, in the order of the sweep. A read can only be lost."""
+
+_POINTS: Mapping[str, str] = {**POINTS_BY_OUTCOME, KILL: rf"^{AFTER} \S+: "}
+_NO_READ = f"(?!.*{re.escape(READ_MARK.strip())}$)"
+
+_MIN_COUNT = 2
+"""A request that the nodes have sent only once may belong to their start, so no episode waits for it."""
+
+
+class _Cost(NamedTuple):
+    """The pair of a point and an outcome with the lowest cost is tried next."""
+
+    has_failed: bool
+    tries: int
+    turn: int
+    is_plain_write: bool
+
+
+class RequestSweep:
+    """The requests that one run's nodes send, and the requests for which the run has waited in vain."""
+
+    def __init__(self) -> None:
+        self._counts: Mapping[str, int] = {}
+        self._missed: dict[str, int] = {}
+        """The points that an episode has missed, each with its count at that time."""
+
+    def note_counts(self, counts: Mapping[str, int]) -> None:
+        """Learn how often the nodes have come to each point so far."""
+        self._counts = counts
+
+    def note_miss(self, aim: Aim) -> None:
+        """Wait for the points of the aim again only once the nodes have come to them a few more times."""
+        self._missed |= {point: count for point, count in self._counts.items() if aim.matches(point)}
+
+    def choose(self, sweep: Sweep, outcomes: Collection[Crash], random: Random) -> Aim:
+        """Return the aim at all points with the lowest cost. It also matches points that no node has come to yet."""
+        expected = Counter(self._counts) - Counter(self._missed)
+        awaited = [point for point, count in expected.items() if count >= _MIN_COUNT]
+        possible = [outcome for outcome in OUTCOMES if outcome in outcomes]
+        pairs = [(_compute_cost(sweep, *pair), *pair) for pair in _list_pairs(awaited, possible)]
+        if not pairs:
+            return Aim(possible[0], _POINTS[possible[0]] + _NO_READ, (), random.getrandbits(32))
+
+        lowest, point, outcome = min(pairs)
+        known = {*self._counts, *sweep.hits.get(REQUESTS, ())}
+        skipped = [other for other, _ in _list_pairs(known, [outcome]) if _compute_cost(sweep, other, outcome) > lowest]
+        pattern = _POINTS[outcome] + ("" if _is_read(point) else _NO_READ)
+        return Aim(outcome, pattern, tuple(sorted(skipped)), random.getrandbits(32))
+
+
+def _list_pairs(points: Collection[str], outcomes: Sequence[Crash]) -> Iterator[tuple[str, Crash]]:
+    """Yield each point with each outcome that is worth trying there."""
+    for outcome in outcomes:
+        for point in points:
+            if re.search(_POINTS[outcome], point) and (outcome == LOSE_REQUEST or not _is_read(point)):
+                yield point, outcome
+
+
+def _compute_cost(sweep: Sweep, point: str, outcome: Crash) -> _Cost:
+    request = parse_point(point)
+    assert request is not None
+    # A known failure ends the run, and would hide the pairs that are left.
+    has_failed = any((failure.point, failure.crash) == (point, outcome) for failure in sweep.failures)
+    tries = sweep.hits.get(REQUESTS, {}).get(point, {}).get(outcome, 0)
+    turn = len(OUTCOMES) if request.is_read else OUTCOMES.index(outcome)
+    return _Cost(has_failed, tries, turn, not request.is_commit)
+
+
+def _is_read(point: str) -> bool:
+    return point.endswith(READ_MARK)
