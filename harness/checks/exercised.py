@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from splitbrain.harness.agent.link_layer.names import parse_point
+from splitbrain.harness.agent.link_layer.names import RequestPoint, parse_point
 from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.safety.untrusted import MAX_INTEGER, Count
 
@@ -92,7 +92,7 @@ def report_omission(topic: str, advice: str) -> Gap:
 def list_coverage_gaps(
     lacks_failover: bool, has_explored: bool, points: Sequence[PointRow] | None, lacks_stress_settings: bool = False
 ) -> list[Gap]:
-    """Return the gaps with the topics `leader` and `files`. `points` is None without the disk layer."""
+    """Return the gaps with the topics `leader`, `files` and `protocol`. `points` is None if no layer has any."""
     gaps = []
     if lacks_failover:
         if has_explored:
@@ -100,17 +100,18 @@ def list_coverage_gaps(
         else:
             advice = "use --nemesis explore, or a longer --interval"
         gaps.append(Gap(Effect.WARN, FAILOVER, "the leader never changed, so failover was not tested", advice))
-    if points is not None and not any(may_compact(row.point) for row in points):
+    requests = [request for row in points or () if (request := parse_point(row.point))]
+    has_only_requests = requests and len(requests) == len(points or ())  # the nodes' state is in their helpers
+    if points is not None and not has_only_requests and not any(may_compact(row.point) for row in points):
         means = "--tuning or the adapter's `stress_settings`" if lacks_stress_settings else "--tuning"
         advice = f"make them frequent with {means}, or raise --time-limit"
         problem = "no file was renamed, deleted or truncated, so snapshots and compaction may be untested"
         gaps.append(Gap(Effect.WARN, COMPACTION, problem, advice))
-    return gaps
+    return gaps + _warn_of_protocols(requests)
 
 
-def list_protocol_gaps(points: Iterable[PointRow]) -> list[Gap]:
+def _warn_of_protocols(requests: Iterable[RequestPoint]) -> list[Gap]:
     """Return a warning if the link layer could name the requests to a helper only by their sizes."""
-    requests = filter(None, (parse_point(row.point) for row in points))
     helpers = sorted({request.helper for request in requests if request.is_named_by_size})
     if not helpers:
         return []

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.harness.agent.layers import DISK, LINK
 from splitbrain.harness.checks.exercised import (
     ACTIONS,
     DAMAGE_WARNING,
     PROFILE,
     SILENT,
     list_coverage_gaps,
-    list_protocol_gaps,
     report_omission,
 )
 from splitbrain.harness.checks.findings import add_findings, advise_on_log, report_left_out
@@ -93,16 +91,12 @@ def _report_damage(cluster: Judgement) -> list[Gap]:
 def _list_unexercised(test: Test, system: System, clusters: Sequence[Judgement]) -> list[Gap]:
     last = clusters[-1]
     is_aimed = bool(test.nemesis) and last.profile in (None, ELECTIONS, MIX)
-    points = sum_points(clusters)
-    installed = {name for name, obstacle in last.observations.layers.items() if obstacle is None}
-    has_only_requests = LINK in installed and DISK not in installed
     gaps = list_coverage_gaps(
         lacks_failover=is_aimed and expects_failover(test, system) and not count_failovers(clusters),
         has_explored=last.profile is not None,
-        points=None if has_only_requests else points,
+        points=sum_points(clusters),
         lacks_stress_settings=not system.stress_settings,
     )
-    gaps += list_protocol_gaps(points or ())
     own_profile = f"{PROFILE} {test.profile}"
     if reason := derive_skipped(last.gaps).get(own_profile):
         message = f"the profile {test.profile} was not tested: {reason}"
