@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.nemesis.faults.link import LinkFault
 from splitbrain.harness.report.bug.document import Document, Reproduction
 from splitbrain.harness.report.bug.launch import Draft, NoScriptError
 from splitbrain.harness.report.bug.layout import choose_layout
@@ -20,8 +21,10 @@ from splitbrain.harness.report.bug.support.check import Symptom
 from splitbrain.harness.report.bug.symptom import Symptoms
 from splitbrain.harness.report.bug.values import Search, Values
 from splitbrain.harness.report.bug.verification import Verification, verify
+from splitbrain.harness.report.evidence import is_custom_fault
 from splitbrain.harness.store import Say
 from splitbrain.harness.stored_runs.run import load_results
+from splitbrain.harness.systems.helpers import find_helpers
 
 
 class Summary(NamedTuple):
@@ -61,9 +64,10 @@ class BugReport:
 
     def write(self, verify_limit_s: float | None) -> Summary:
         """Write the report. With a time limit, first try which crash's data shows the failure."""
-        attempts = self._list_attempts()
+        obstacle = self._describe_need_for_helpers()
+        attempts = [] if obstacle else self._list_attempts()
         chosen = attempts[0] if attempts else None
-        obstacle = self._find_obstacle(attempts)
+        obstacle = obstacle or self._find_obstacle(attempts)
         verification = Verification("not tried", obstacle or f"`{SCRIPT}` has not been run")
         script = None
         try:
@@ -94,6 +98,16 @@ class BugReport:
             self._saved.damage.append(symptoms.damage)
         attempts = [_Attempt(restart, symptoms.describe(restart)) for restart in restarts]
         return [attempt for attempt in attempts if attempt.symptom.doubt is None] or attempts[:1]
+
+    def _describe_need_for_helpers(self) -> str | None:
+        """Return why the nodes' data alone cannot show the failure, if helpers have a part in it."""
+        if any(row.fault == LinkFault.name and not is_custom_fault(row) for row in self._results.fault_rows):
+            reason = f"a script cannot repeat the fault `{LinkFault.name}`, which needs a proxy"
+        elif find_helpers(self._test.system_class):
+            reason = "a script cannot restore the state that the nodes keep in their helpers"
+        else:
+            return None
+        return f"{reason}; `splitbrain replay` repeats the stored run"
 
     def _find_obstacle(self, attempts: Sequence[_Attempt]) -> str | None:
         """Return why no script can be run here, if so."""
