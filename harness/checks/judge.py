@@ -37,6 +37,7 @@ from splitbrain.harness.checks.points import (
     find_last_hit,
     list_earlier_faults,
     list_point_rows,
+    list_suspect_requests,
     name_condition,
     name_point,
     name_unsynced_files,
@@ -120,13 +121,14 @@ def judge(
     closing_gap = find_closing_gap(test, observations, checks)
     closing_gaps = [] if closing_gap is None else [closing_gap]
     checks = apply_gaps(checks, closing_gaps)
-    checks = _name_earlier_crashes(checks, test, observations, faults, onsets)
+    checks = _name_earlier_crashes(checks, test, observations, faults, events, onsets)
 
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
     deciding = _find_deciding_check(checks, verdict, observations, events)
-    last_hit = find_last_hit(faults, observations.rounds, onsets.date_first(deciding, checks[deciding]))
+    suspects = list_suspect_requests(checks[deciding], faults, events)
+    last_hit = find_last_hit(faults, observations.rounds, onsets.date_first(deciding, checks[deciding]), suspects)
     operations = count_operations(events)
     return Judgement(
         observations=observations,
@@ -290,7 +292,12 @@ def _amend_checks(
 
 
 def _name_earlier_crashes(
-    checks: dict[str, Check], test: Test, observations: RunObservations, faults: Sequence[FaultRow], onsets: Onsets
+    checks: dict[str, Check],
+    test: Test,
+    observations: RunObservations,
+    faults: Sequence[FaultRow],
+    events: Sequence[Event],
+    onsets: Onsets,
 ) -> dict[str, Check]:
     """Return the checks, of which each failed one names the condition and the crash that preceded its violation."""
     if any(row.point for row in faults):
@@ -301,7 +308,8 @@ def _name_earlier_crashes(
     def explain(name: str, check: Check) -> Check:
         onset_s = onsets.date_first(name, check)
         check = name_condition(check, observations, onset_s)
-        check = name_point(check, find_last_hit(faults, observations.rounds, onset_s))
+        suspects = list_suspect_requests(check, faults, events)
+        check = name_point(check, find_last_hit(faults, observations.rounds, onset_s, suspects))
         return name_unsynced_files(check, list_earlier_faults(faults, onset_s)) if test.tests_first_start else check
 
     return {name: explain(name, check) for name, check in checks.items()}

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import UNSET, Struct, convert
 from msgspec.structs import replace
 
+from splitbrain.checkers.history import Event
+from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.onset import Onsets
@@ -50,16 +52,40 @@ class PointHit(NamedTuple):
     fault: str
 
 
-def find_last_hit(faults: Sequence[FaultRow], rounds: Sequence[Round], onset_s: float = math.inf) -> PointHit | None:
-    """Return the last crash point that a fault hit before a violation at that time, and in the same round."""
+def find_last_hit(
+    faults: Sequence[FaultRow], rounds: Sequence[Round], onset_s: float = math.inf, suspects: Collection[Point] = ()
+) -> PointHit | None:
+    """Return the last point that a fault hit before a violation at that time, and in the same round.
+
+    If some of these points are `suspects`, return the last suspect.
+    """
     earlier = list_earlier_faults(faults, onset_s)
     if any(row.reads_copies for row in earlier):
         return None  # every round has passed, so the last round is no more suspect than the others
     begin_s = max((played.end for played in rounds[:-1] if played.end < onset_s), default=0)
-    for row in reversed(earlier):
-        if row.point and row.begin >= begin_s:
-            return PointHit(row.point, row.asked.partition(f":{AT}=")[0])
-    return None
+    hits = [
+        PointHit(row.point, row.asked.partition(f":{AT}=")[0]) for row in earlier if row.point and row.begin >= begin_s
+    ]
+    suspected = [hit for hit in hits if hit.point in suspects]
+    return next(reversed(suspected or hits), None)
+
+
+def list_suspect_requests(check: Check, faults: Sequence[FaultRow], events: Sequence[Event]) -> list[Point]:
+    """Return the requests that faults hit during an operation on the key of the check's counterexample.
+
+    A disturbed request mostly harms only the operation that it serves. Faults may hit many other requests before a read
+    shows the harm.
+    """
+    requests = [row.point for row in faults if row.point and row.point.is_request]
+    if not requests or not isinstance(check.violation, Counterexample):
+        return []
+    on_key = [event for event in events if event.key == check.violation.key]
+
+    def is_key_in_use(time_ns: int) -> bool:
+        last_events = {event.process: event for event in on_key if event.time <= time_ns}
+        return any(event.type == "invoke" for event in last_events.values())
+
+    return [point for point in requests if is_key_in_use(point.time_ns)]
 
 
 def list_earlier_faults(faults: Sequence[FaultRow], onset_s: float) -> list[FaultRow]:
@@ -112,7 +138,7 @@ def name_point(check: Check, hit: PointHit | None) -> Check:
         return check
     path = short(hit.point.path)
     if hit.point.is_request:
-        return explain_failure(check, f"The last request that a fault hit was {hit.point} ({path}), with {hit.fault}.")
+        return explain_failure(check, f"Before that, {hit.fault} hit the request {hit.point} ({path}).")
     return explain_failure(check, f"The last crash point was {hit.point} (file {path}), with {hit.fault}.")
 
 
