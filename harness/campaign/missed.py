@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from splitbrain.checkers.history.display import pluralize
-from splitbrain.harness.definition.profiles import ACTIONS, PROFILES
+from splitbrain.harness.definition.profiles import ACTIONS, COMMON_PROFILES, PROFILES, REQUESTS
 from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.stored_runs.jobs import Cell, Rotation
 from splitbrain.harness.stored_runs.row import Outcome, Row
@@ -38,7 +38,8 @@ def list_missed_gaps(rows: Sequence[Row]) -> list[Gap]:
     if late:
         advice.append("raise --wall, --runs or --jobs, or continue with --resume")
     if unseeded:
-        advice.append(f"use more seeds: {len(PROFILES)} cover all profiles")
+        has_helpers = any(REQUESTS in (*rotation.planned, *rotation.unseeded) for _, rotation in rotations)
+        advice.append(f"use more seeds: {len(PROFILES if has_helpers else COMMON_PROFILES)} cover all profiles")
     if uncalled and any(_get_profile(row) == ACTIONS and row.verdict not in _COMPLETE for row in rows):
         advice.append(f"see why the run of {ACTIONS} ended early")
     return [Gap(Effect.WARN, MISSED_PROFILES, ", and ".join(problems), "; ".join(advice))]

@@ -29,7 +29,7 @@ MAJORITY = "points-majority"
 ACTIONS = "points-actions"
 REQUESTS = "points-requests"
 DISK_PROFILES: Final = (SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY, ACTIONS)
-"""The profiles whose points are file operations."""
+"""The profiles whose points are file operations. All but `ERRORS` also crash a node after a write to a helper."""
 POINT_PROFILES: Final = (*DISK_PROFILES, REQUESTS)
 
 PROFILES: Final = {
@@ -48,6 +48,9 @@ PROFILES: Final = {
     MIX: "random faults of all kinds",
 }
 """The profiles that find most come first. `list_rotation` says in which order seeds take them."""
+
+COMMON_PROFILES: Final = tuple(name for name in PROFILES if name != REQUESTS)
+"""The profiles of a system without helpers."""
 
 SHORT_PROFILES: Final = (LOAD, MIX)
 """These find little. On real nodes they get half of the time limit, unless the user names them."""
@@ -77,6 +80,9 @@ NESTED_OPERATION_TIMEOUT_S: Final = 10.0
 """Longer than a node is usually held, so that a client's own retry can reach another node."""
 NESTED_EPISODES: Final = 15
 """On real nodes, the default time limit has room for only a few episodes, and the bugs of this profile need many."""
+
+REQUESTS_OVERTIME_S: Final = 120.0
+"""How long `REQUESTS` may continue after its time limit, to give each write its first outcome."""
 
 STRESS_SHARE: Final = 0.75
 """The share of runs without crash points that have stress settings. The others test the defaults."""
@@ -211,9 +217,11 @@ def list_episode_faults(profile: str, custom: Collection[str] = ()) -> Sequence[
     if profile == NESTED:
         # Its episodes know what the built-in faults do, but not a custom fault of the same name.
         return (*common, *(name for name in DATA_FAULTS if name not in custom))
+    # No episode of the other profiles starts `link`. But it brings the link layer, in which a node can be crashed too.
+    for_points = [LINK] if profile not in (POWER, ERRORS) and LINK not in custom else []
     if profile == ACTIONS:
-        return tuple(dict.fromkeys([*common, "disk", *ACTION_FAULTS, *custom]))
-    return (*common, "disk")
+        return tuple(dict.fromkeys([*common, "disk", *ACTION_FAULTS, *custom, *for_points]))
+    return (*common, "disk", *for_points)
 
 
 def list_condition_faults(profile: str, situation: Situation) -> list[str]:

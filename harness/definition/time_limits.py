@@ -50,7 +50,13 @@ def _prolong_actions(test: Test) -> Test:
     return replace(test, time_limit_s=max(possible_s, DEFAULT_TIME_LIMIT_S))
 
 
-def allow_first_calls_s(test: Test) -> float:
+def allow_first_tries_s(test: Test) -> float:
+    """Return how long a profile may continue after its time limit, to try each action or each write to a helper."""
+    has_requests = test.explore is not None and find_situation(test).has_helpers
+    return max(_allow_first_calls_s(test), profiles.REQUESTS_OVERTIME_S if has_requests else 0.0)
+
+
+def _allow_first_calls_s(test: Test) -> float:
     """Return how long `points-actions` may continue after its time limit, to call each of the test's actions once."""
     if not test.explore or not test.behaviour.has_conditions:
         return 0.0

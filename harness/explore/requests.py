@@ -32,7 +32,7 @@ _POINTS: Mapping[str, str] = {**POINTS_BY_OUTCOME, KILL: rf"^{AFTER} \S+: "}
 _NO_READ = f"(?!.*{re.escape(READ_MARK.strip())}$)"
 
 _MIN_COUNT = 2
-"""A request that the nodes have sent only once may belong to their start, so no episode waits for it."""
+"""No episode waits for a request that the nodes have sent only once."""
 
 
 class _Cost(NamedTuple):
@@ -49,23 +49,35 @@ class RequestSweep:
 
     def __init__(self) -> None:
         self._counts: Mapping[str, int] = {}
+        self._at_start: Mapping[str, int] | None = None
         self._missed: dict[str, int] = {}
         """The points that an episode has missed, each with its count at that time."""
 
     def note_counts(self, counts: Mapping[str, int]) -> None:
-        """Learn how often the nodes have come to each point so far."""
+        """Learn how often the nodes have come to each point so far. Call this before each episode."""
+        if self._at_start is None:
+            self._at_start = counts
+        elif self._counts is self._at_start:  # the requests of the nodes' start may never come again
+            self._missed = {**self._at_start, **self._missed}
         self._counts = counts
 
     def note_miss(self, aim: Aim) -> None:
         """Wait for the points of the aim again only once the nodes have come to them a few more times."""
         self._missed |= {point: count for point, count in self._counts.items() if aim.matches(point)}
 
+    def has_untried_writes(self, sweep: Sweep) -> bool:
+        """Return whether the nodes send a write that has had no outcome yet, in this run or in an earlier run."""
+        tried = sweep.hits.get(REQUESTS, {})
+        return any(point not in tried for point, _ in _list_pairs(self._list_awaited(), OUTCOMES[:1]))
+
+    def _list_awaited(self) -> list[str]:
+        expected = Counter(self._counts) - Counter(self._missed)
+        return [point for point, count in expected.items() if count >= _MIN_COUNT]
+
     def choose(self, sweep: Sweep, outcomes: Collection[Crash], random: Random) -> Aim:
         """Return the aim at all points with the lowest cost. It also matches points that no node has come to yet."""
-        expected = Counter(self._counts) - Counter(self._missed)
-        awaited = [point for point, count in expected.items() if count >= _MIN_COUNT]
         possible = [outcome for outcome in OUTCOMES if outcome in outcomes]
-        pairs = [(_compute_cost(sweep, *pair), *pair) for pair in _list_pairs(awaited, possible)]
+        pairs = [(_compute_cost(sweep, *pair), *pair) for pair in _list_pairs(self._list_awaited(), possible)]
         if not pairs:
             return Aim(possible[0], _POINTS[possible[0]] + _NO_READ, (), random.getrandbits(32))
 

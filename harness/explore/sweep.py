@@ -14,14 +14,13 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import filterfalse
 from random import Random
 from typing import Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.link_layer.names import parse_point
+from splitbrain.harness.agent.link_layer.names import BEFORE, READ_MARK
 from splitbrain.harness.definition.profiles import ACTIONS, RECOVERY, SERVICE
 from splitbrain.harness.environments.points import ContextsByPoint, format_exact_pattern
 from splitbrain.harness.explore.contexts import Context, Contexts, PointName
@@ -82,6 +81,9 @@ _LAST_RANK = 3
 """The rank of all other points."""
 
 _ANY_POINT = "."
+
+CRASH_TARGETS: Final = rf"^(?!{BEFORE} \S+: )(?!.*{re.escape(READ_MARK)}$)"
+"""A pattern for the points that are worth a crash: file operations, and writes that a helper has carried out."""
 
 
 class _Cost(NamedTuple):
@@ -341,7 +343,7 @@ class Sweep(Struct):
         """Return the targets for this kind of crash among all points that the sweep has heard of."""
         failed = {failure.point for failure in self.failures}
         points = failed.union(self.seen, *self.reachable.values(), *self.hits.values())
-        return set(_list_targets(filterfalse(parse_point, points), crash))
+        return set(_list_targets(points, crash))
 
     def _list_strays(self, activity: str) -> set[str]:
         """Return the points that no episode has hit or come to, and for which this activity has not waited yet."""
@@ -405,8 +407,8 @@ class Sweep(Struct):
         self.absent[activity] = [point for point in self.absent.get(activity, ()) if point not in passed]
 
     def note_seen(self, points: Iterable[str]) -> None:
-        """Add the file operations among the points of a finished run."""
-        self.seen = sorted({*self.seen, *filterfalse(parse_point, points)})[:_MAX_SEEN]
+        """Add the points of a finished run."""
+        self.seen = sorted({*self.seen, *_list_targets(points, KILL)})[:_MAX_SEEN]
 
     def note_outcome(self, crash: FailedPoint, has_failed: bool) -> None:
         """Remember that the run failed after this crash, or forget an earlier failure that keeps passing."""
@@ -462,7 +464,7 @@ def _list_targets(points: Iterable[str], crash: Crash) -> list[str]:
     An error must come before a call that it can fail. So a node that passes `after write log` has `before write log`.
     """
     if crash not in ERRORS:
-        return [*points]
+        return [point for point in points if re.match(CRASH_TARGETS, point)]
     operations = dict.fromkeys(point.partition(" ")[2] for point in points)  # such as `write log`
     return [f"before {operation}" for operation in operations if operation.partition(" ")[0] in ERRORS[crash].calls]
 

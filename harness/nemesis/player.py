@@ -87,6 +87,8 @@ class Script(Struct, frozen=True):
     substitutes: Mapping[int, Sequence[str]] = {}
     condition: str | None = None
     without_proof: Collection[str] = ()
+    within: str | None = None
+    """A pattern that the points of all waits must match, unless their fault has its own."""
 
     def build_watch(self, index: int, nodes: tuple[Node, ...]) -> PointWatch:
         """Return the watch of the step at this index, on these nodes."""
@@ -94,7 +96,7 @@ class Script(Struct, frozen=True):
         assert isinstance(step, WaitForPoint)
         spec = find_fault_at_point(self.steps, index)
         within = fault_type(spec.name).restrict_points(spec.given) if spec else None
-        watch = PointWatch(nodes, step.pattern, within=within)
+        watch = PointWatch(nodes, step.pattern, within=within or self.within)
         if index in self.substitutes:
             return replace(watch, context=format_choice_pattern(self.substitutes[index]))
         is_last = not any(isinstance(later, WaitForPoint) for later in self.steps[index + 1 :])

@@ -19,10 +19,10 @@ HEAD_BYTES = 16_384
 """How much of a chunk is read."""
 
 _MAX_NAME_LENGTH = 120
-_VARYING_WORD = re.compile(r"[A-Za-z0-9]*\d[A-Za-z0-9]*|[A-Z]{12,}")
-_HEX_WITHOUT_DIGIT = re.compile(r"(?<=#-)[a-f]{4,}\b|\b[a-f]{4,}(?=-#)")
-_RUN_OF_WORDS = re.compile(r"#(?:[-_:]?#)+")
-_UNPRINTABLE = re.compile(r"[^ -~]+")
+_VARYING_WORD = r"[A-Za-z0-9]*\d[A-Za-z0-9]*|[A-Z]{12,}"
+_HEX_WITHOUT_DIGIT = r"(?<=#-)[a-f]{4,}\b|\b[a-f]{4,}(?=-#)"
+_RUN_OF_WORDS = r"#(?:[-_:]?#)+"
+_UNPRINTABLE = r"[^ -~]+"
 
 
 class Request(NamedTuple):
@@ -60,21 +60,21 @@ def detect_protocol(head: bytes) -> Protocol | None:
     """Return the protocol of a connection, given its first request; None if that only asks for encryption."""
     if head in _Postgres.ENCRYPTION_REQUESTS:
         return None
-    if _Http.REQUEST_LINE.match(head):
+    if re.match(_Http.REQUEST_LINE, head):
         return _Http()
-    if _Resp.COMMAND.match(head):
+    if re.match(_Resp.COMMAND, head):
         return _Resp()
     return _Postgres() if head[4:7] == _Postgres.VERSION_3 else Opaque()
 
 
 def generalize(text: str) -> str:
     """Return the text with `#` in place of each word that has a digit or looks random, such as a UUID."""
-    text = _HEX_WITHOUT_DIGIT.sub("#", _VARYING_WORD.sub("#", text))
-    return _RUN_OF_WORDS.sub("#", text)
+    text = re.sub(_HEX_WITHOUT_DIGIT, "#", re.sub(_VARYING_WORD, "#", text))
+    return re.sub(_RUN_OF_WORDS, "#", text)
 
 
 def _clean(text: str) -> str:
-    return _UNPRINTABLE.sub("?", text[:_MAX_NAME_LENGTH])
+    return re.sub(_UNPRINTABLE, "?", text[:_MAX_NAME_LENGTH])
 
 
 def _read_first_line(head: bytes) -> str:
@@ -95,14 +95,14 @@ class Opaque(Protocol):
 
 
 class _Http(Protocol):
-    REQUEST_LINE = re.compile(rb"([A-Z]{3,9}) (?:https?://[^/ ]+)?(/[^ ?]*)\??(\S*) HTTP/1\.[01]\r\n")
-    _CONDITION = re.compile(rb"\r\n(if-(?:none-)?match):")
-    _SUCCESS = re.compile(rb"HTTP/1\.[01] [23]")
-    _INTERIM = re.compile(rb"HTTP/1\.[01] 10[02-9].*?\r\n\r\n", re.DOTALL)
+    REQUEST_LINE = rb"([A-Z]{3,9}) (?:https?://[^/ ]+)?(/[^ ?]*)\??(\S*) HTTP/1\.[01]\r\n"
+    _CONDITION = rb"\r\n(if-(?:none-)?match):"
+    _SUCCESS = rb"HTTP/1\.[01] [23]"
+    _INTERIM = rb"(?s)HTTP/1\.[01] 10[02-9].*?\r\n\r\n"
     _READS = ("GET", "HEAD", "OPTIONS")
 
     def read_request(self, head: bytes) -> Request | None:
-        match = self.REQUEST_LINE.match(head)
+        match = re.match(self.REQUEST_LINE, head)
         if match is None:
             return None
         method, path, query = (part.decode("latin-1") for part in match.groups())
@@ -115,13 +115,13 @@ class _Http(Protocol):
         name = _clean(name)
         if method in self._READS:
             name += READ_MARK
-        elif condition := self._CONDITION.search(headers):
+        elif condition := re.search(self._CONDITION, headers):
             name += f" ({condition[1].decode()})"
         awaits_consent = not body and b"\r\nexpect: 100-continue" in headers
         return Request(name, _clean(f"{method} {path}"), awaits_consent)
 
     def shows_effect(self, head: bytes) -> bool:
-        return self._SUCCESS.match(self._skip_interim(head)) is not None
+        return re.match(self._SUCCESS, self._skip_interim(head)) is not None
 
     def summarize_reply(self, head: bytes) -> str:
         return _read_first_line(self._skip_interim(head))
@@ -130,12 +130,12 @@ class _Http(Protocol):
         return not self._skip_interim(head)
 
     def _skip_interim(self, head: bytes) -> bytes:
-        interim = self._INTERIM.match(head)
+        interim = re.match(self._INTERIM, head)
         return head[interim.end() :] if interim else head
 
 
 class _Resp(Protocol):
-    COMMAND = re.compile(rb"\*\d+\r\n\$\d+\r\n([A-Za-z][A-Za-z._]{0,30})\r\n(?:\$\d+\r\n([!-~]{0,80}))?")
+    COMMAND = rb"\*\d+\r\n\$\d+\r\n([A-Za-z][A-Za-z._]{0,30})\r\n(?:\$\d+\r\n([!-~]{0,80}))?"
     _NOTHING = (b"$-1\r\n", b"*-1\r\n", b"_\r\n", b"*0\r\n")
     _SCRIPTS = frozenset({"EVAL", "EVALSHA", "FCALL"})
     _WITHOUT_KEY = frozenset({"AUTH", "HELLO", "EVAL", "PING", "ECHO"})
@@ -151,9 +151,9 @@ class _Resp(Protocol):
         self._verbs: list[str] = []
 
     def read_request(self, head: bytes) -> Request | None:
-        if not self.COMMAND.match(head):
+        if not re.match(self.COMMAND, head):
             return None
-        commands = [(verb.decode().upper(), key.decode()) for verb, key in self.COMMAND.findall(head)]
+        commands = [(verb.decode().upper(), key.decode()) for verb, key in re.findall(self.COMMAND, head)]
         self._verbs = list(dict.fromkeys(verb for verb, _ in commands))
         keyed = ((verb, key) for verb, key in commands if key and verb not in self._WITHOUT_KEY)
         verb, key = next(keyed, ("", ""))
@@ -180,14 +180,14 @@ class _Postgres(Protocol):
     VERSION_3 = b"\0\3\0"
     _MAX_STATEMENTS = 1000
     _MAX_STATEMENT_BYTES = 2000
-    _LITERAL = re.compile(r"'[^']*(?:'|$)|/\*.*?\*/|--[^\n]*", re.DOTALL)
-    _WRITE = re.compile(r"\b(INSERT|MERGE|DELETE|(?<!FOR )(?<!KEY )UPDATE)\b(?: INTO| FROM| ONLY)* ([\w.\"]+)", re.I)
-    _CALL = re.compile(r"(?:SELECT(?: \* FROM)?|CALL) ((?!pg_catalog|count|max|min|current_)[\w.\"]+) ?\(", re.I)
-    _TABLE = re.compile(r"\bFROM ([\w.\"]+)", re.I)
-    _VARYING_PART = re.compile(r"\b(?:WHERE|VALUES)\b", re.I)
+    _LITERAL = r"(?s)'[^']*(?:'|$)|/\*.*?\*/|--[^\n]*"
+    _WRITE = r"(?i)\b(INSERT|MERGE|DELETE|(?<!FOR )(?<!KEY )UPDATE)\b(?: INTO| FROM| ONLY)* ([\w.\"]+)"
+    _CALL = r"(?i)(?:SELECT(?: \* FROM)?|CALL) ((?!pg_catalog|count|max|min|current_)[\w.\"]+) ?\("
+    _TABLE = r"(?i)\bFROM ([\w.\"]+)"
+    _VARYING_PART = r"(?i)\b(?:WHERE|VALUES)\b"
     _READS = frozenset({"SELECT", "WITH", "SHOW", "SET", "RESET", "DISCARD", "DEALLOCATE", "LISTEN", "FETCH"})
     _BRACKETS = frozenset({"BEGIN", "START", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"})
-    _NO_ROWS = re.compile(r"(INSERT 0|UPDATE|DELETE|MERGE) 0")
+    _NO_ROWS = r"(INSERT 0|UPDATE|DELETE|MERGE) 0"
 
     def __init__(self) -> None:
         self._has_started = False
@@ -216,7 +216,7 @@ class _Postgres(Protocol):
                 self._prepared[first[:100]] = second[: self._MAX_STATEMENT_BYTES]
             elif kind in (b"Q", b"B"):
                 text = first if kind == b"Q" else self._prepared.get(second[:100], b"")
-                statements = self._LITERAL.sub(" ", text.decode(errors="replace")).split(";")
+                statements = re.sub(self._LITERAL, " ", text.decode(errors="replace")).split(";")
                 yield from filter(None, (" ".join(statement.split()) for statement in statements))
 
     def _read_statement(self, sql: str) -> Request:
@@ -224,17 +224,17 @@ class _Postgres(Protocol):
         if verb in self._BRACKETS:
             return self._read_bracket(verb, sql)
         # Lists of parameters vary in length, so they are not part of the checksum.
-        beginning = self._VARYING_PART.split(sql, 1)[0]
+        beginning = re.split(self._VARYING_PART, sql, maxsplit=1)[0]
         checksum = f"~{zlib.crc32(generalize(beginning).encode()) % 4096:03x}"
         summary = _clean(beginning.strip())
-        if write := self._WRITE.search(sql):
+        if write := re.search(self._WRITE, sql):
             self._write = _clean(f"{write[1].upper()} {generalize(write[2])} {checksum}")
-        elif call := self._CALL.match(sql):  # a function may write
+        elif call := re.match(self._CALL, sql):  # a function may write
             self._write = _clean(f"{verb} {generalize(call[1])}() {checksum}")
         elif verb not in self._READS:
             self._write = f"{verb} {checksum}"
         else:
-            table = self._TABLE.search(sql)
+            table = re.search(self._TABLE, sql)
             words = [verb, generalize(table[1]), checksum] if table else [verb, checksum]
             return Request(_clean(" ".join(words)) + READ_MARK, summary)
         return Request(self._write, summary)
@@ -252,7 +252,7 @@ class _Postgres(Protocol):
     def shows_effect(self, head: bytes) -> bool:
         """Also note the write, if it has changed something."""
         status = self.summarize_reply(head)
-        if status.startswith(("ERROR", "ROLLBACK")) or self._NO_ROWS.fullmatch(status):
+        if status.startswith(("ERROR", "ROLLBACK")) or re.fullmatch(self._NO_ROWS, status):
             return False
         self._last_write = self._write or self._last_write
         return True

@@ -27,7 +27,7 @@ from splitbrain.harness.explore.actions import ActionTurns, list_items
 from splitbrain.harness.explore.conditions import Condition, add_condition
 from splitbrain.harness.explore.episodes import Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
-from splitbrain.harness.explore.sweep import Aim, FailedPoint
+from splitbrain.harness.explore.sweep import CRASH_TARGETS, Aim, FailedPoint
 from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
@@ -156,7 +156,8 @@ class ExploredScripts:
             script = Script(steps, condition=condition.name)
         if aim is None:
             return replace(script, steps=self._outlast_lease(script.steps))
-        return replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts)
+        within = None if self._profile == profiles.REQUESTS else CRASH_TARGETS
+        return replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts, within=within)
 
     def _outlast_lease(self, steps: Sequence[Step]) -> Sequence[Step]:
         """Return the steps. In some episodes, the first pause or partition lasts until leases have ended."""
@@ -246,7 +247,17 @@ class ExploredScripts:
         self._elapsed_s = measure_rounds(rounds)
         is_untested = self._aims_at_points and not self._points.hits
         has_duties = self.substitutes.is_pending or (self._sweeps_pairs and self._pairs.has_duties(self._pair_actions))
-        return self._has_time or is_untested or has_duties or self._lacks_episodes(rounds)
+        return self._has_time or is_untested or has_duties or self._lacks_episodes(rounds) or self._lacks_writes()
+
+    def _lacks_writes(self) -> bool:
+        """Return whether the run is to continue until each write to a helper has had its first outcome."""
+        if not (self._aims_at_points and self._points.has_untried_writes):
+            return False
+        if self._elapsed_s < self._test.time_limit_s + profiles.REQUESTS_OVERTIME_S:
+            return True
+        message = "some writes to helpers were never disturbed"
+        self._gaps.append(Gap(Effect.WARN, "episodes", message, "raise --time-limit, or run again in the same store"))
+        return False
 
     def _lacks_episodes(self, rounds: Sequence[Round]) -> bool:
         test = self._test

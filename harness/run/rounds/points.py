@@ -8,6 +8,7 @@ from random import Random
 
 from msgspec.structs import replace
 
+from splitbrain.harness.agent.link_layer.names import parse_point
 from splitbrain.harness.checks.exercised import Request
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.definition import profiles
@@ -131,7 +132,7 @@ class PointRounds:
         with self._memory.open() as sweep:
             sweep.reachable.setdefault(activity, sorted(passed))
             sweep.contexts.note_passed(activity, passed)
-            has_data_to_lose = passed and has_updates
+            has_data_to_lose = has_updates and not all(map(parse_point, passed))
             crashes = [crash for crash in self._crashes if crash != KILL] if has_data_to_lose else []
             has_failed_before = any(failure.point == FIRST_UPDATES for failure in sweep.failures)
             if has_failed_before and self._random.random() < _SPARED_SHARE:
@@ -283,6 +284,10 @@ class PointRounds:
     @property
     def campaign(self) -> str | None:
         return self._failed.campaign
+
+    @property
+    def has_untried_writes(self) -> bool:
+        return self._profile == profiles.REQUESTS and self._requests.has_untried_writes(self._memory.read())
 
     @property
     def is_retrying(self) -> bool:

@@ -29,7 +29,7 @@ from splitbrain.harness.campaign.runner import CampaignRunner
 from splitbrain.harness.campaign.warnings import group_warnings
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
-from splitbrain.harness.definition.profiles import ACTIONS, PROFILES
+from splitbrain.harness.definition.profiles import ACTIONS, COMMON_PROFILES
 from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.report.campaign.files import write_campaign_reports
 from splitbrain.harness.report.campaign.text import render_summary
@@ -88,7 +88,7 @@ def test_only_a_few_of_many_seeds_are_drawn(monkeypatch):
     monkeypatch.setattr(system, "draw_tuning", classmethod(lambda *_: drawn.append(1) or {}))
     seeds = range(5, 100_005)
     rotation = list_first_jobs(expand_jobs(CELLS[:1], seeds, ()), define_cells(CELLS[:1], 5, True), seeds, ())
-    assert len(drawn) < 2 * len(rotation) == 2 * len(PROFILES)
+    assert len(drawn) < 2 * len(rotation) == 2 * len(COMMON_PROFILES)
 
 
 @dataclass
@@ -173,9 +173,9 @@ def list_named(note, names):
 def test_a_short_campaign_begins_with_actions_and_has_every_profile(machine, seeds):
     summary = machine.run(seeds=seeds, budget={"wall_s": 300})
     assert machine.profiles[0] == ACTIONS
-    assert set(machine.profiles[: len(PROFILES)]) == set(PROFILES)
+    assert set(machine.profiles[: len(COMMON_PROFILES)]) == set(COMMON_PROFILES)
     assert machine.tests[1].time_limit_s < min(machine.tests[0].time_limit_s, 30)
-    assert not any(machine.is_shortened[len(PROFILES) :])
+    assert not any(machine.is_shortened[len(COMMON_PROFILES) :])
     assert sum("--time-limit" in notice for notice in machine.notices) == 1
     assert (summary.verdict, find_note(summary), summary.missing) == ("valid", None, [])
     assert summary.runs[0].shortened_to_s == machine.tests[0].time_limit_s
@@ -213,9 +213,9 @@ def test_a_run_of_actions_may_take_its_time(machine):
 def test_a_resumed_campaign_continues_the_rotation(machine):
     summary = machine.run(seeds="5..100", budget={"wall_s": 60})
     earlier = machine.profiles
-    assert list_named(find_note(summary), PROFILES) == set(PROFILES) - set(earlier)
+    assert list_named(find_note(summary), COMMON_PROFILES) == set(COMMON_PROFILES) - set(earlier)
     summary = machine.run(seeds="5..100", budget={"wall_s": 240}, resume=True)
-    assert sorted([*earlier, *machine.profiles][: len(PROFILES)]) == sorted(PROFILES)
+    assert sorted([*earlier, *machine.profiles][: len(COMMON_PROFILES)]) == sorted(COMMON_PROFILES)
     assert (find_note(summary), summary.missing) == (None, [])
 
 
@@ -242,7 +242,7 @@ def test_a_shard_does_not_miss_the_profiles_of_another(machine, tmp_path):
         assert (find_note(summary) is None) == (runs == 6)
         shards.append(machine.campaign)
     _, merged = merge_shards(shards, tmp_path / "whole", 0.0)
-    assert (list_named(find_note(merged), PROFILES), merged.missing) == ({"mix"}, [])
+    assert (list_named(find_note(merged), COMMON_PROFILES), merged.missing) == ({"mix"}, [])
 
 
 @pytest.mark.integration
@@ -250,7 +250,7 @@ def test_every_report_names_what_too_few_seeds_have_missed(machine):
     summary = machine.run(seeds="2..11")
     note = find_note(summary)
     actions = find_situation(machine.tests[0]).actions
-    assert list_named(note, [*PROFILES, *actions]) == {ACTIONS, "mix", *actions}
+    assert list_named(note, [*COMMON_PROFILES, *actions]) == {ACTIONS, "mix", *actions}
     assert ("seeds" in note.advice, "--wall" in note.advice, note.may_be_damage) == (True, False, False)
     assert MISSED_PROFILES in summary.coverage["etcd"].warnings
     write_campaign_reports(machine.campaign)

@@ -10,7 +10,7 @@ from splitbrain.harness.campaign.plan.expand import expand_cells
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.definition.builder import define, format_command
 from splitbrain.harness.definition.options import Options
-from splitbrain.harness.definition.profiles import POINT_PROFILES, PROFILES
+from splitbrain.harness.definition.profiles import COMMON_PROFILES, DISK_PROFILES
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.definition.variation import list_unexplored
@@ -30,12 +30,12 @@ def explore(seed=1, nemesis="explore", given=(), **options):
 
 
 def list_profiles(first=1, **options):
-    return {explore(seed, **options).profile for seed in range(first, first + len(PROFILES))}
+    return {explore(seed, **options).profile for seed in range(first, first + len(COMMON_PROFILES))}
 
 
 @pytest.mark.parametrize("first", [-(2**40), -5, 0, 1, 2**40])
 def test_consecutive_seeds_cover_all_profiles(first):
-    assert list_profiles(first) == set(PROFILES)
+    assert list_profiles(first) == set(COMMON_PROFILES)
 
 
 @pytest.mark.parametrize(
@@ -46,21 +46,19 @@ def test_consecutive_seeds_cover_all_profiles(first):
         ({"system": "nats"}, {"power", "points-errors"}),
         ({"nemesis": "explore,-disk"}, {"power", "points-errors"}),
         ({"system": "redis", "tuning": "failover=sentinel"}, set()),
-        ({"system": "raft", "env": "sim"}, set(POINT_PROFILES) - {"points-actions"}),
-        ({"nemesis": "explore,-kill"}, {"power", "nested", *POINT_PROFILES} - {"points-actions"}),
+        ({"system": "raft", "env": "sim"}, set(DISK_PROFILES) - {"points-actions"}),
+        ({"nemesis": "explore,-kill"}, {"power", "nested", *DISK_PROFILES} - {"points-actions"}),
         ({"nemesis": "explore,-partition,-pause"}, {"nested", "points-majority"}),
     ],
 )
 def test_what_is_not_possible_is_skipped_and_listed(options, missing):
-    assert list_profiles(**options) == PROFILES.keys() - missing
+    assert list_profiles(**options) == set(COMMON_PROFILES) - missing
     listed = {name for key in list_unexplored(explore(**options)) for name in key.split(" ", 1)[-1].split(", ")}
     assert all(name in listed or "points" in listed for name in missing)
 
 
 def test_profiles_can_be_chosen_and_excluded():
-    assert list_profiles(nemesis="explore:points:power,-points-rejoin") == {"power", *POINT_PROFILES} - {
-        "points-rejoin"
-    }
+    assert list_profiles(nemesis="explore:points:power,-points-rejoin") == {"power", *DISK_PROFILES} - {"points-rejoin"}
 
 
 @pytest.mark.parametrize("fault", ["clock", "disk", "pause", "kill"])
@@ -111,8 +109,8 @@ def test_every_sweep_has_the_stress_settings_unless_the_user_says_otherwise():
 
 
 def test_a_rotation_begins_with_crashes_and_shortens_only_the_profiles_that_were_not_named():
-    tests = [explore(seed, given=["time_limit"]) for seed in range(1, len(PROFILES) + 1)]
-    assert {test.profile for test in tests[:5]} <= {"power", *POINT_PROFILES}
+    tests = [explore(seed, given=["time_limit"]) for seed in range(1, len(COMMON_PROFILES) + 1)]
+    assert {test.profile for test in tests[:5]} <= {"power", *DISK_PROFILES}
     assert {test.profile: test.time_limit_s for test in tests if test.time_limit_s != 30} == {"load": 15, "mix": 15}
     assert {test.as_requested.time_limit_s for test in tests} == {30}
     assert explore(nemesis="explore:load", time_limit=30.0).time_limit_s == 30
@@ -152,7 +150,7 @@ def test_options_of_the_user_win_even_at_their_default():
     assert explore(nemesis="explore:nested", operation_timeout=1.0).operation_timeout_s == 1
 
 
-@pytest.mark.parametrize("seed", range(1, len(PROFILES) + 1))
+@pytest.mark.parametrize("seed", range(1, len(COMMON_PROFILES) + 1))
 @pytest.mark.parametrize(
     "options",
     [

@@ -5,7 +5,7 @@ import pytest
 from splitbrain.harness.definition.builder import define, format_command
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.test import Test
-from splitbrain.harness.definition.time_limits import allow_first_calls_s
+from splitbrain.harness.definition.time_limits import allow_first_tries_s
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 
@@ -57,5 +57,5 @@ def test_the_longer_run_does_not_have_too_many_operations(define_actions):
 
 
 def test_the_first_calls_may_take_as_long_as_their_timeouts(define_actions):
-    assert allow_first_calls_s(define_actions(3, timeout_s=1000)) > 3 * 1000
-    assert allow_first_calls_s(define_actions(3, revision=10)) == 0
+    assert allow_first_tries_s(define_actions(3, timeout_s=1000)) > 3 * 1000
+    assert allow_first_tries_s(define_actions(3, revision=10)) == 0

@@ -146,9 +146,9 @@ def count_preloads(nemesis, seed_count, **options):
 
 
 def test_each_profile_with_points_preloads_once_in_four_runs():
-    expected = Counter(set(profiles.POINT_PROFILES) - {profiles.FIRST_START})
-    assert count_preloads("explore", 4 * len(profiles.PROFILES)) == expected
-    assert count_preloads("explore", len(profiles.PROFILES))
+    expected = Counter(set(profiles.DISK_PROFILES) - {profiles.FIRST_START})
+    assert count_preloads("explore", 4 * len(profiles.COMMON_PROFILES)) == expected
+    assert count_preloads("explore", len(profiles.COMMON_PROFILES))
     assert count_preloads("explore:points-service", 8) == {profiles.SERVICE: 2}
 
 

@@ -172,7 +172,7 @@ def test_what_a_failure_shows_is_what_a_user_would_have_written():
 
 @pytest.mark.integration
 @settings(max_examples=200)
-@given(schedules(list(FAULTS.keys() - {"memory", "upgrade", "wipe", "damage"}), seconds=5, most=8))
+@given(schedules(list(FAULTS.keys() - {"memory", "upgrade", "wipe", "damage", "link"}), seconds=5, most=8))
 def test_every_schedule_can_be_issued(schedule):
     assert find_schedule_problems(schedule) == []
     assert len(schedule) <= 8

@@ -259,7 +259,7 @@ def test_no_fault_between_nodes_is_asked_for_of_a_single_one():
 
 def test_all_asks_for_what_the_environment_can_do():
     everything = set(list_required_faults(Cell(env="docker", nemesis="all")))
-    assert everything == set(FAULTS) - {"events", "upgrade", "shutdown", "wipe", "damage"}
+    assert everything == set(FAULTS) - {"events", "upgrade", "shutdown", "wipe", "damage", "link"}
     assert everything - set(list_required_faults(Cell(env="sim", nemesis="all"))) == {"memory"}
     assert list(list_required_faults(Cell(env="sim", nemesis="kill:leader,memory"))) == ["kill", "memory"]
 

@@ -46,6 +46,7 @@ def test_a_request_has_a_field_for_each_choice_and_parameter(fault):
         "nodes",
         "is_closing",
         "at",
+        "helper",
         *fault.choices,
         *fault.parameters,
         *fault.text_parameters,
