@@ -176,13 +176,14 @@ _PRIVATE_NETWORK_FLAGS = ("--user", "--map-root-user", "--net")
 LOSS_RULE = ("-s", "192.0.2.1", "-m", "statistic", "--mode", "random", "--probability", "0.5", "-j", "DROP")
 QUEUE_RULE = ("-s", "192.0.2.1", "-j", "NFQUEUE", "--queue-num", "1", "--queue-bypass")
 COPY_RULE = ("-s", "192.0.2.1", "-j", "TEE", "--gateway", "127.0.0.1")
+REDIRECTION_RULE = ("-t", "nat", "-d", "192.0.2.1", "-j", "DNAT", "--to", "127.0.0.1")
 
 
-def _probe_iptables_rule(rule: tuple[str, ...]) -> str:
+def _probe_iptables_rule(rule: tuple[str, ...], chain: str = "INPUT") -> str:
     """Check in a temporary namespace that the kernel supports the rule."""
     iptables = _probe_program("iptables")
     lock = "XTABLES_LOCKFILE=/dev/null"
-    _probe_program("unshare", *_PRIVATE_NETWORK_FLAGS, "env", lock, iptables, "-w", "-A", "INPUT", *rule)
+    _probe_program("unshare", *_PRIVATE_NETWORK_FLAGS, "env", lock, iptables, "-w", "-A", chain, *rule)
     return "supported by the kernel"
 
 
@@ -385,12 +386,18 @@ CHECKS = (
     ),
     Requirement(
         "packet queue",
-        "--nemesis packets:delay, reorder, rate",
+        "--nemesis packets:delay, reorder, rate; link",
         "a kernel with xt_NFQUEUE",
         partial(_probe_iptables_rule, QUEUE_RULE),
     ),
     Requirement(
         "packet copies", "--nemesis packets:duplicate", "a kernel with xt_TEE", partial(_probe_iptables_rule, COPY_RULE)
+    ),
+    Requirement(
+        "redirection",
+        "--nemesis link",
+        "a kernel with NAT",
+        partial(_probe_iptables_rule, REDIRECTION_RULE, "OUTPUT"),
     ),
     Requirement(
         "FUSE",
