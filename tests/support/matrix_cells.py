@@ -128,7 +128,7 @@ def _find_cheapest_environment(fault):
 
 
 def needs_failover(profile):
-    situation = profiles.Situation(NODES, has_leader=False, has_failover=False, faults=list(FAULTS))
+    situation = profiles.Situation(NODES, has_leader=False, has_failover=False, faults=list(FAULTS), has_helpers=True)
     return profiles.find_obstacle(profile, situation) is not None
 
 
@@ -139,6 +139,8 @@ def _can_provide(profile, trigger):
         return any("partition" in faults for faults in profiles.list_needs(profile))
     if trigger is Trigger.OUTAGE:
         return profile == profiles.POWER  # the others spare a node, or start the nodes again at once
+    if trigger is Trigger.RESTART and profile == profiles.REQUESTS:
+        return False  # its first episodes only break connections
     return profile != profiles.LOAD
 
 
@@ -162,6 +164,10 @@ class Setting:
     def __str__(self):
         changed = [getattr(self, field.name) for field in fields(self) if getattr(self, field.name) != field.default]
         return "+".join(changed) or "plain"
+
+    @property
+    def needs_helper(self):
+        return self.profile == profiles.REQUESTS or bool(self.fault and _is_among(self.fault, [profiles.LINK]))
 
     @property
     def has_scenario(self):

@@ -168,7 +168,7 @@ def _prepare_faults(cell, directory):
     setting = cell.setting
     if setting.fault and setting.env != "sim":
         require_layers(*list_layers(setting.fault))
-    if setting.profile in profiles.POINT_PROFILES:
+    if setting.profile in profiles.DISK_PROFILES:
         require_layers("disk")
     if not setting.has_scenario:
         time_limit_s = 5 if setting.env == "sim" else 0.1  # a run finishes the episode that it has begun
@@ -181,17 +181,19 @@ def _prepare_faults(cell, directory):
 # -- the other options
 
 
-def _choose_adapter(profile):
-    if profile is None:
+def _choose_adapter(setting):
+    if setting.needs_helper:
+        return "Reporting"
+    if setting.profile is None:
         return "Matrix"
-    return "FailingOver" if needs_failover(profile) else "FixedPrimary"
+    return "FailingOver" if needs_failover(setting.profile) else "FixedPrimary"
 
 
 def _describe_system(cell, adapter):
     setting = cell.setting
     if setting.env == COMPOSE:
         return []
-    adapter = adapter or _choose_adapter(setting.profile)
+    adapter = adapter or _choose_adapter(setting)
     tuning = [f"defect={cell.defect.name}", f"clusters={setting.clusters}"]
     if cell.is_poisoned_from_start:
         tuning.append("poisoned=from-start")

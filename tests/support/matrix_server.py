@@ -15,7 +15,9 @@ import socket
 import sys
 import threading
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
+from functools import partial
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from socketserver import ThreadingTCPServer
 
@@ -42,6 +44,14 @@ def measure_process_age_s():
     return time.clock_gettime(time.CLOCK_BOOTTIME) - start_ticks / os.sysconf("SC_CLK_TCK")
 
 
+def report_to(helper):
+    while True:
+        with suppress(OSError, HTTPException), closing(HTTPConnection(helper)) as connection:
+            connection.request("POST", "/reports", "1", {"Once": "yes"})
+            connection.getresponse().read()
+        time.sleep(BEAT_S)
+
+
 def start_thread(target):
     threading.Thread(target=target, daemon=True).start()
 
@@ -65,6 +75,7 @@ class Node:
         shared=None,
         has_failover=False,
         clusters="all",
+        helpers=(),
     ):
         self._name = name
         self._addresses = addresses
@@ -72,6 +83,7 @@ class Node:
         self._is_poisoned = is_poisoned
         self._counts_from_launch = counts_from_launch
         self._shared = shared
+        self._helpers = helpers
         self._refused_method = None
         self._thread = threading.local()  # each client has a thread, which ends if its link to the primary fails
 
@@ -109,6 +121,8 @@ class Node:
         server.node = self
         start_thread(server.serve_forever)
         start_thread(self._beat)  # in a thread of its own, since a node that waits for its disk is not down
+        for helper in self._helpers:
+            start_thread(partial(report_to, helper))
         while True:
             append_durably("data/journal", f"{time.time()}\n".encode())
             time.sleep(JOURNAL_S)

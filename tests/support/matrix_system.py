@@ -5,6 +5,7 @@ import os
 from functools import cached_property, partialmethod
 from pathlib import Path
 
+import gateway
 from ailing_server import Connection, RefusedError
 from matrix_faults import MAX_VALUE_BYTES, SERVER_FILES, SHARED_VARIABLE, VICTIM, Maintenance, Poison
 from matrix_store import MemoryStore
@@ -98,6 +99,7 @@ class Matrix(System):
             "shared": os.environ.get(SHARED_VARIABLE),
             "has_failover": self.shares_store,
             "clusters": self.tuning["clusters"],
+            "helpers": [f"{helper.address}:{helper.port}" for helper in node.helpers.values()],
         }
         return [node.python, "-B", "matrix_server.py", json.dumps(parameters)]
 
@@ -130,6 +132,13 @@ class FailingOver(Matrix):
     shares_store = True
     exclude_faults = ("disk",)  # a power failure would miss the shared store, which makes a run inconclusive
     faults = ()
+
+
+class Reporting(Matrix):
+    """The nodes keep writing to a helper, which gives the fault `link` something to act on."""
+
+    has_failover = False
+    helpers = gateway.Volatile.helpers
 
 
 class Unpromising(Matrix):

@@ -34,7 +34,7 @@ def run_without(layer, directory, nemesis):
 
 
 LAYERED = [(layer, fault) for fault in ADAPTER_FAULTS for layer in list_layers(fault)]
-LAYERED += [("disk", f"explore:{name}") for name in (profiles.POWER, *profiles.POINT_PROFILES)]
+LAYERED += [("disk", f"explore:{name}") for name in (profiles.POWER, *profiles.DISK_PROFILES)]
 
 
 @pytest.mark.slow

@@ -2,39 +2,14 @@
 
 from __future__ import annotations
 
-import json
-import shutil
-
 import pytest
 
-from support import SUPPORT
 from support.compose import find_shell_image
-from support.local_commands import run_command
+from support.gateway_runs import declare, run, start
 
 pytestmark = pytest.mark.integration
 
 QUIET = "--nemesis none --time-limit 1"
-
-
-def declare(directory, *lines):
-    """Return an adapter like `Gateway` with other attributes."""
-    for name in ("gateway.py", "gateway_programs.py"):
-        shutil.copy(SUPPORT / name, directory)
-    with (directory / "gateway.py").open("a") as file:
-        file.write("\n\nclass Other(Gateway):\n" + "".join(f"    {line}\n" for line in lines))
-    return f"{directory / 'gateway.py'}:Other"
-
-
-def start(directory, adapter, options):
-    system = adapter if "/" in adapter else f"{SUPPORT / 'gateway.py'}:{adapter}"
-    fixed = ["--env", "local", "--nodes", "1", "--rate", "50", "--seed", "1", "--directory", "run"]
-    return run_command(directory, "run", "--system", system, *fixed, *options.split())
-
-
-def run(directory, adapter, options):
-    done = start(directory, adapter, options)
-    assert done.returncode < 3, done.stdout + done.stderr
-    return json.loads((directory / "run" / "results.json").read_text())
 
 
 @pytest.mark.parametrize("environment", ["local", pytest.param("docker", marks=pytest.mark.docker)])
