@@ -81,6 +81,12 @@ class HelperLinks:
         """The helpers that a network fault can separate from the nodes."""
         return self._helpers.list_separable() if self._nodes.environment.helpers else ()
 
+    async def list_used(self) -> tuple[str, ...]:
+        """Return the helpers among `names` that some node connects to, or declares as a dependency."""
+        dependencies = await self._nodes.on_all(self._nodes.environment.nodes, self._helpers.list_dependencies)
+        used = {each.helper for of_node in dependencies.values() for each in of_node}
+        return tuple(name for name in self.names if name in used)
+
     async def sample_processes(self) -> dict[str, ProcessSample]:
         return {name: await self._helpers.find_process(name).sample() for name in sorted(self._targeted)}
 
@@ -101,10 +107,10 @@ class HelperLinks:
         missed = {node: [each.helper for each in dependencies[node] if each.dropped] for node in cut_off}
         await self._end_outage(_PARTITION, missed)
 
-    async def shape(self, helper: str, traffic: Mapping[Node, Traffic]) -> None:
+    async def shape(self, helpers: Collection[str], traffic: Mapping[Node, Traffic]) -> None:
         """See `Helpers.shape`."""
-        await self._begin_outage(_SHAPING, [helper], traffic)
-        await self._helpers.shape(helper, traffic)
+        await self._begin_outage(_SHAPING, helpers, traffic)
+        await self._helpers.shape(helpers, traffic)
 
     async def end_shaping(self) -> None:
         await self._nodes.environment.shape({})

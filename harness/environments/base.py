@@ -168,8 +168,8 @@ class Helpers(ABC):
         """Drop the packets from the helpers to exactly the `deaf` nodes, and from exactly the `mute` ones to them."""
 
     @abstractmethod
-    async def shape(self, helper: str, traffic: Mapping[Node, Traffic]) -> None:
-        """Do what `FaultActions.shape` does, but to the packets from the helper. Either call replaces the other."""
+    async def shape(self, helpers: Collection[str], traffic: Mapping[Node, Traffic]) -> None:
+        """Do what `FaultActions.shape` does, but to the packets from these helpers. Either call replaces the other."""
 
     @abstractmethod
     def find_process(self, helper: str) -> HelperProcess:

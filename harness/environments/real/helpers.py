@@ -58,8 +58,8 @@ class FilteredHelpers(Helpers):
     async def cut(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
         await self._filters.cut_helpers(self._find_addresses(helpers), deaf, mute)
 
-    async def shape(self, helper: str, traffic: Mapping[Node, Traffic]) -> None:
-        await self._filters.shape(traffic, self._find_addresses([helper]))
+    async def shape(self, helpers: Collection[str], traffic: Mapping[Node, Traffic]) -> None:
+        await self._filters.shape(traffic, self._find_addresses(helpers))
 
     def _find_addresses(self, helpers: Collection[str]) -> list[str]:
         known = self._get_addresses()

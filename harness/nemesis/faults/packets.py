@@ -10,11 +10,12 @@ from typing import Annotated
 
 import msgspec
 
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.harness.agent.measurements import QueueCounts
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Node, PacketFilter
-from splitbrain.harness.nemesis.fault import EVERY_NODE, HELPER, HELPER_PARAMETER, About, NodeFault
+from splitbrain.harness.nemesis.fault import EVERY_NODE, HELPER_PARAMETER, About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence, with_unproved_nodes
 from splitbrain.harness.nemesis.injection import (
     Injection,
@@ -103,21 +104,21 @@ class ShapedTraffic(Injection, frozen=True):
 
 
 class ShapedHelperTraffic(ShapedTraffic, frozen=True):
-    """An injection into the packets that the nodes receive from a helper."""
+    """An injection into the packets that the nodes receive from helpers."""
 
-    helper: str
+    helpers: tuple[str, ...]
 
     def describe(self) -> str:
-        return f"{super().describe()} from the helper {self.helper}"
+        return f"{super().describe()} from the {pluralize('helper', len(self.helpers))} {', '.join(self.helpers)}"
 
     async def apply(self, cluster: Cluster) -> None:
-        await cluster.helpers.shape(self.helper, dict.fromkeys(self.nodes, self.traffic))
+        await cluster.helpers.shape(self.helpers, dict.fromkeys(self.nodes, self.traffic))
 
     async def undo(self, cluster: Cluster) -> None:
         await cluster.helpers.end_shaping()
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        """Leave out the nodes that have received nothing, since they may not use the helper."""
+        """Leave out the nodes that have received nothing, since they may not use the helpers."""
         users = tuple(observed.caught(self.nodes, PacketFilter.SHAPE))
         return ShapedTraffic(users, self.kind, self.traffic).evidence(observed)
 
@@ -207,7 +208,7 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
 
     @classmethod
     def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
-        if HELPER in resolved:
+        if "helpers" in resolved:
             return msgspec.convert(resolved, ShapedHelperTraffic)
         return msgspec.convert(resolved, ReplayedPackets if "replay_s" in resolved else ShapedTraffic)
 
@@ -251,9 +252,11 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         return replace(defaults, **{name: size for name, size in overrides.items() if size is not None})
 
     def resolve(self, view: ClusterView, random: Random) -> Injection:
-        if self.helper is not None:
+        # Nodes that talk only through helpers have no packets from peers.
+        helpers = view.used_helpers if self.helper is None else (self.helper,)
+        if helpers:
             users = choose_helper_users(self.target, view, random)
-            return ShapedHelperTraffic(users, self.kind, self._traffic, self.helper)
+            return ShapedHelperTraffic(users, self.kind, self._traffic, helpers)
         # The fault could not be proved on a node that no packet reaches. A scenario may heal that link later.
         nodes = choose_nodes(self.target, view if view.named else view.only_reachable, random)
         return (

@@ -144,6 +144,12 @@ def test_a_lone_node_may_lose_its_helper_in_each_way(tmp_path, environment):
     assert [bool(row["evidence"]) for row in results["faults"]] == [True] * 5
 
 
+def test_packets_are_those_of_the_helper_if_the_nodes_have_no_other_traffic(tmp_path):
+    results = run(tmp_path, "Gateway", f"--nodes 2 --nemesis packets:delay {BRIEF}")
+    assert results["verdict"] == "valid", results["reason"]
+    assert all("store" in row["resolved"] for row in results["faults"])
+
+
 @pytest.mark.parametrize(("fault", "verdict"), [("kill:helper=store", "invalid"), ("kill:all", "valid")])
 @pytest.mark.slow
 def test_a_helper_is_killed_only_on_request_and_excuses_no_loss(tmp_path, fault, verdict):
