@@ -38,7 +38,6 @@ _MIN_COUNT = 2
 class _Cost(NamedTuple):
     """The pair of a point and an outcome with the lowest cost is tried next."""
 
-    has_failed: bool
     tries: int
     turn: int
     is_plain_write: bool
@@ -50,20 +49,18 @@ class RequestSweep:
     def __init__(self) -> None:
         self._counts: Mapping[str, int] = {}
         self._at_start: Mapping[str, int] | None = None
-        self._missed: dict[str, int] = {}
-        """The points that an episode has missed, each with its count at that time."""
+        self._missed: set[str] = set()
 
     def note_counts(self, counts: Mapping[str, int]) -> None:
         """Learn how often the nodes have come to each point so far. Call this before each episode."""
         if self._at_start is None:
-            self._at_start = counts
-        elif self._counts is self._at_start:  # the requests of the nodes' start may never come again
-            self._missed = {**self._at_start, **self._missed}
-        self._counts = counts
+            self._at_start = self._counts = counts
+        else:  # the requests of the nodes' start may never come again
+            self._counts = Counter(counts) - Counter(self._at_start)
 
     def note_miss(self, aim: Aim) -> None:
-        """Wait for the points of the aim again only once the nodes have come to them a few more times."""
-        self._missed |= {point: count for point, count in self._counts.items() if aim.matches(point)}
+        """Wait no more for the points of the aim. Their counts may grow between episodes, as with an audit's reads."""
+        self._missed.update(filter(aim.matches, self._counts))
 
     def has_untried_writes(self, sweep: Sweep) -> bool:
         """Return whether the nodes send a write that has had no outcome yet, in this run or in an earlier run."""
@@ -71,21 +68,24 @@ class RequestSweep:
         return any(point not in tried for point, _ in _list_pairs(self._list_awaited(), OUTCOMES[:1]))
 
     def _list_awaited(self) -> list[str]:
-        expected = Counter(self._counts) - Counter(self._missed)
-        return [point for point, count in expected.items() if count >= _MIN_COUNT]
+        return [point for point, count in self._counts.items() if count >= _MIN_COUNT and point not in self._missed]
 
-    def choose(self, sweep: Sweep, outcomes: Collection[Crash], random: Random) -> Aim:
-        """Return the aim at all points with the lowest cost. It also matches points that no node has come to yet."""
+    def choose(self, sweep: Sweep, outcomes: Collection[Crash], random: Random, has_hit: bool) -> Aim:
+        """Return the aim at all points with the lowest cost. It also matches points that no node has come to yet.
+
+        Many reads come only from audits. A run aims at no read until it `has_hit` a point, or it might give up.
+        """
+        awaited = [point for point in self._list_awaited() if has_hit or not _is_read(point)]
         possible = [outcome for outcome in OUTCOMES if outcome in outcomes]
-        pairs = [(_compute_cost(sweep, *pair), *pair) for pair in _list_pairs(self._list_awaited(), possible)]
+        pairs = [(_compute_cost(sweep, *pair), *pair) for pair in _list_pairs(awaited, possible)]
         if not pairs:
             return Aim(possible[0], _POINTS[possible[0]] + _NO_READ, (), random.getrandbits(32))
 
         lowest, point, outcome = min(pairs)
-        known = {*self._counts, *sweep.hits.get(REQUESTS, ())}
+        known = {*self._counts, *(self._at_start or ()), *sweep.hits.get(REQUESTS, ())}
         skipped = [other for other, _ in _list_pairs(known, [outcome]) if _compute_cost(sweep, other, outcome) > lowest]
         pattern = _POINTS[outcome] + ("" if _is_read(point) else _NO_READ)
-        return Aim(outcome, pattern, tuple(sorted(skipped)), random.getrandbits(32))
+        return Aim(outcome, pattern, tuple(sorted(skipped)), random.getrandbits(32), is_guess=_is_read(point))
 
 
 def _list_pairs(points: Collection[str], outcomes: Sequence[Crash]) -> Iterator[tuple[str, Crash]]:
@@ -99,11 +99,11 @@ def _list_pairs(points: Collection[str], outcomes: Sequence[Crash]) -> Iterator[
 def _compute_cost(sweep: Sweep, point: str, outcome: Crash) -> _Cost:
     request = parse_point(point)
     assert request is not None
-    # A known failure ends the run, and would hide the pairs that are left.
+    # A known failure ends the run, and would hide the pairs that are left. So it sits out one sweep.
     has_failed = any((failure.point, failure.crash) == (point, outcome) for failure in sweep.failures)
     tries = sweep.hits.get(REQUESTS, {}).get(point, {}).get(outcome, 0)
     turn = len(OUTCOMES) if request.is_read else OUTCOMES.index(outcome)
-    return _Cost(has_failed, tries, turn, not request.is_commit)
+    return _Cost(tries + has_failed, turn, not request.is_commit)
 
 
 def _is_read(point: str) -> bool:

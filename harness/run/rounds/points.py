@@ -123,7 +123,8 @@ class PointRounds:
     def _choose_new_aim(self, sweep: Sweep, action: str | None) -> Aim:
         name, activity = name_sweep(self._profile, action), self._name_activity(action)
         if self._profile == profiles.REQUESTS:
-            return sweep.skip_tried_contexts(name, activity, self._requests.choose(sweep, self._crashes, self._random))
+            aim = self._requests.choose(sweep, self._crashes, self._random, has_hit=self.hits > 0)
+            return sweep.skip_tried_contexts(name, activity, aim)
         return sweep.choose(name, activity, self._crashes, self._random)
 
     def choose_power_failure(self, passed: ContextsByPoint, has_updates: bool) -> Aim | None:

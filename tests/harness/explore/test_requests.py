@@ -22,7 +22,8 @@ def list_points(requests):
 class Run:
     """The episodes of one run, whose nodes have sent the requests `at_start` several times before the first."""
 
-    def __init__(self, requests, sweep=None, at_start=()):
+    def __init__(self, requests, sweep=None, at_start=(), between=()):
+        self.between = list_points(between)
         self.points = list_points(requests)
         self.sweep = sweep or Sweep()
         self.requests = RequestSweep()
@@ -32,9 +33,9 @@ class Run:
         """Return the request and the outcome of each episode. The request is None if the episode has missed."""
         hits = []
         for number in range(episodes):
-            self.counts = self.counts + Counter(self.points * 2)
+            self.counts = self.counts + Counter([*self.points, *self.between] * 2)
             self.requests.note_counts(self.counts)
-            aim = self.requests.choose(self.sweep, OUTCOMES, Random(number))
+            aim = self.requests.choose(self.sweep, OUTCOMES, Random(number), has_hit=bool(hits))
             if point := next(filter(aim.matches, self.points), None):
                 self.sweep.note_hit(REQUESTS, REQUESTS, point, aim.crash, ())
             else:
@@ -69,9 +70,15 @@ def test_at_most_one_episode_waits_for_the_requests_of_the_start():
     assert not run.requests.has_untried_writes(run.sweep)
 
 
-def test_a_known_failure_does_not_hide_the_other_outcomes():
+def test_a_known_failure_sits_out_one_sweep():
     sweep = Sweep(failures=[FailedPoint(REQUESTS, f"after {COMMIT}", "lose-reply", 1, 1)])
-    assert (COMMIT, "lose-reply") not in Run(WRITES, sweep).play(12)
+    assert Run(WRITES, sweep).play(13).index((COMMIT, "lose-reply")) == 12
+
+
+def test_one_episode_waits_for_a_read_that_comes_only_between_episodes():
+    hits = Run([COMMIT], between=[READ]).play(9)
+    assert [request for request, _ in hits].count(None) == 1
+    assert hits[5:] == hits[:4]
 
 
 def test_other_profiles_crash_a_node_only_after_a_write():
