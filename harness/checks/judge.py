@@ -39,6 +39,7 @@ from splitbrain.harness.checks.points import (
     list_point_rows,
     list_suspect_requests,
     name_condition,
+    name_killed_helpers,
     name_point,
     name_unsynced_files,
 )
@@ -310,7 +311,9 @@ def _name_earlier_crashes(
         check = name_condition(check, observations, onset_s)
         suspects = list_suspect_requests(check, faults, events)
         check = name_point(check, find_last_hit(faults, observations.rounds, onset_s, suspects))
-        return name_unsynced_files(check, list_earlier_faults(faults, onset_s)) if test.tests_first_start else check
+        earlier = list_earlier_faults(faults, onset_s)
+        check = name_killed_helpers(check, earlier)
+        return name_unsynced_files(check, earlier) if test.tests_first_start else check
 
     return {name: explain(name, check) for name, check in checks.items()}
 

@@ -26,6 +26,7 @@ from splitbrain.harness.cluster.ledger import EXITS, RECOVERY
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.points import Point
 from splitbrain.harness.nemesis.fault import AT
+from splitbrain.harness.nemesis.faults.helpers import HELPER_KILLED
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.safety.escape import short
 
@@ -140,6 +141,15 @@ def name_point(check: Check, hit: PointHit | None) -> Check:
     if hit.point.is_request:
         return explain_failure(check, f"Before that, {hit.fault} hit the request {hit.point} ({path}).")
     return explain_failure(check, f"The last crash point was {hit.point} (file {path}), with {hit.fault}.")
+
+
+def name_killed_helpers(check: Check, faults: Sequence[FaultRow]) -> Check:
+    """Return a failed check with a reminder that a helper, and not a node, may have lost the data."""
+    evidence = [row.evidence for row in faults if row.evidence]
+    killed = sorted({short(str(each[HELPER_KILLED])) for each in evidence if HELPER_KILLED in each})
+    if not killed or not isinstance(check.violation, Counterexample):
+        return check
+    return explain_failure(check, f"The run had killed the helper {', '.join(killed)}; check that it is durable.")
 
 
 def name_condition(check: Check, observations: RunObservations, onset_s: float) -> Check:

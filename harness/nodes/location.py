@@ -200,10 +200,15 @@ def attach_runner(location: NodeLocation, runner: CommandRunner) -> NodeLocation
     return copy
 
 
+class _HelperLocations(dict[str, NodeLocation]):
+    def __missing__(self, name: str) -> NodeLocation:
+        raise KeyError(f"there is no helper {name}; the adapter has {', '.join(self) or 'none'}")
+
+
 def attach_helpers(location: NodeLocation, helpers: Mapping[str, NodeLocation]) -> NodeLocation:
     """Return a copy of the location that knows where the helpers are."""
     copy = msgspec.structs.replace(location)
-    vars(copy).update(vars(location), **{_HELPERS: helpers})
+    vars(copy).update(vars(location), **{_HELPERS: _HelperLocations(helpers)})
     return copy
 
 

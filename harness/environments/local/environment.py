@@ -285,6 +285,8 @@ class LocalEnvironment(AgentEnvironment):
     async def fetch(self, directory: Path) -> None:
         """See `Machines.fetch`. Usually the files have been in the right place from the start."""
         await self._adapter_helpers.save_logs(directory)
+        if self._adapter_helpers.has_failed_setup:
+            return
         for node in self._list_connected_nodes():
             location = self._locations[node]
             (directory / node).mkdir(parents=True, exist_ok=True)

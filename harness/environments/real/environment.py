@@ -582,6 +582,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     async def fetch(self, directory: Path) -> None:
         await self._adapter_helpers.save_logs(directory)
+        if self._adapter_helpers.has_failed_setup:
+            return
         for node in self._list_connected_nodes():
             (directory / node).mkdir(parents=True, exist_ok=True)
             for name in self._system.logs:

@@ -156,6 +156,7 @@ class AdapterHelpers(FilteredHelpers):
         self.programs: dict[str, HelperProgram] = {}
         """The helpers whose setup has begun."""
         self._started: set[str] = set()
+        self._ready: set[str] = set()
         self._environment = environment
         self._transfer = transfer
 
@@ -192,6 +193,12 @@ class AdapterHelpers(FilteredHelpers):
                 problem = f"the helper {name} was not ready within {timeout_s:g} s: {await program.describe_wait()}"
                 raise EnvironmentFailure(f"{problem}; if it needs longer, raise {describe_setting('startup_timeout')}")
             await environment.sleep(_POLL_S)
+        self._ready.add(name)
+
+    @property
+    def has_failed_setup(self) -> bool:
+        """Whether a helper has never become ready, so that no node was started."""
+        return not self._ready.issuperset(self.programs)
 
     async def find_failure(self) -> str | None:
         """Describe a helper that has exited by itself. The nodes cannot be blamed for what follows from that."""
@@ -213,10 +220,10 @@ class AdapterHelpers(FilteredHelpers):
 
     async def save_logs(self, directory: Path) -> None:
         """Save the logs in the run's directory, and warn of each log that cannot be saved."""
-        for name, program in self.programs.items():
+        for name in sorted(self._started):
             target = directory / HELPER_LOGS / f"{name}.log"
             try:
                 target.parent.mkdir(exist_ok=True)
-                await program.save_log(target)
+                await self.programs[name].save_log(target)
             except (EnvironmentFailure, OSError) as error:
                 self._environment.warnings.add(EVIDENCE, f"{name}: no log: {error}", EVIDENCE_ADVICE)

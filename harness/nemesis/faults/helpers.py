@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from splitbrain.harness.agent.measurements import ProcessSample
 from splitbrain.harness.cluster.base import Cluster
@@ -15,6 +16,9 @@ from splitbrain.harness.nemesis.injection import (
     describe_remaining_filters,
 )
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
+
+HELPER_KILLED: Final = "helper_killed"
+"""The key of the evidence that names a helper which was killed."""
 
 
 class _ProcessInjection(Injection, frozen=True):
@@ -48,7 +52,7 @@ class HelperKilled(_ProcessInjection, frozen=True):
 
     def evidence(self, observed: Observations) -> Evidence | None:
         was_running = (observed.hit or {}).get(self.helper)
-        return {"helper_killed": self.helper} if was_running and not self.sample(observed).is_running else None
+        return {HELPER_KILLED: self.helper} if was_running and not self.sample(observed).is_running else None
 
     def lost(self, observed: Observations) -> str | None:
         return f"restarted from outside the harness: {self.helper}" if self.sample(observed).is_running else None

@@ -35,10 +35,10 @@ from splitbrain.harness.nemesis.units import time_ms
 _DELAY = time_ms("1500ms", maximum=60_000)
 
 _EFFECTS = {
-    LOSE_REPLY: "lets a request to the helper take effect, and closes the connection instead of delivering the reply",
+    LOSE_REPLY: "lets the helper carry out a request, and closes the connection instead of delivering the reply",
     LOSE_REQUEST: "closes the connection to the helper instead of delivering a request",
     LATE: "resets the connection to the helper, and delivers the request afterwards",
-    ERROR: "lets an HTTP request to the helper take effect, and answers it with the status 500",
+    ERROR: "lets the helper carry out an HTTP request, and answers it with the status 500",
 }
 
 
@@ -50,7 +50,8 @@ class DisturbedRequest(Injection, frozen=True, omit_defaults=True):
     delay_s: Annotated[float, Meta(ge=0, le=60)] = 0.0
 
     def describe(self) -> str:
-        return f"{self.kind} on {', '.join(self.nodes)}"
+        delay = f" by {self.delay_s:g} s" if self.kind == LATE else ""
+        return f"{self.kind}{delay} on {', '.join(self.nodes)}"
 
     async def apply(self, cluster: Cluster) -> Mapping[Node, Disturbance]:
         hits = await cluster.helpers.disturb(self.nodes, self.kind, self.helper, self.delay_s)

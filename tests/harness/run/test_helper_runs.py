@@ -61,6 +61,7 @@ def test_a_helper_that_does_not_start_makes_the_run_unknown(tmp_path, helper, na
     results = run(tmp_path, declare(tmp_path, f"helpers = {{'store': {helper}}}"), f"{QUIET} --startup-timeout 2")
     assert results["verdict"] == "unknown"
     assert named in results["reason"]
+    assert not any("node.log" in text for text in results.get("warnings", {}).values())
 
 
 def test_a_helper_that_exits_is_not_held_against_the_nodes(tmp_path):

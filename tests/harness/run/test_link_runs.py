@@ -153,7 +153,9 @@ def test_packets_are_those_of_the_helper_if_the_nodes_have_no_other_traffic(tmp_
 @pytest.mark.parametrize(("fault", "verdict"), [("kill:helper=store", "invalid"), ("kill:all", "valid")])
 @pytest.mark.slow
 def test_a_helper_is_killed_only_on_request_and_excuses_no_loss(tmp_path, fault, verdict):
-    assert run(tmp_path, "Volatile", f"--nemesis {fault} {BRIEF} --recovery-timeout 5")["verdict"] == verdict
+    results = run(tmp_path, "Volatile", f"--nemesis {fault} {BRIEF} --recovery-timeout 5")
+    assert results["verdict"] == verdict
+    assert ("store" in results["reason"]) == (verdict == "invalid")
 
 
 @pytest.mark.parametrize(
