@@ -195,6 +195,8 @@ class Cell:
         is_damaged = self.setting.fault and _is_among(self.setting.fault, ["damage"])
         if is_damaged and self.defect.check in (EXITS, RECOVERY):
             return DATA_REPLACED
+        if self.defect is ABORT and self.setting.needs_helper:  # the partition also takes the helper away
+            return "the partition is healed"
         return None
 
 
