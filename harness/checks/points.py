@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from itertools import filterfalse
 from typing import NamedTuple
 
 from msgspec import UNSET, Struct, convert
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.violation import Counterexample
+from splitbrain.harness.agent.link_layer.names import AFTER, parse_point
 from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.onset import Onsets
@@ -34,7 +36,14 @@ from splitbrain.harness.safety.escape import short
 def list_point_rows(seen: Mapping[str, int], faults: Sequence[FaultRow]) -> list[PointRow]:
     """Return a row for each point. Several faults during one hold are one hit."""
     hits = Counter(point.name for point in {row.point for row in faults if row.point})
-    return [PointRow(name, max(seen.get(name, 0), hits[name]), hits[name]) for name in sorted({*seen, *hits})]
+    names = {*filterfalse(_is_reply_to_read, seen), *hits}
+    return [PointRow(name, max(seen.get(name, 0), hits[name]), hits[name]) for name in sorted(names)]
+
+
+def _is_reply_to_read(point: str) -> bool:
+    """Return whether no profile aims at the point, since to lose this reply is the same as to lose the request."""
+    request = parse_point(point)
+    return request is not None and request.is_read and request.moment == AFTER
 
 
 def describe_missed_point(test: Test, faults: Sequence[FaultRow]) -> str | None:

@@ -307,7 +307,7 @@ class Episodes(Struct, frozen=True):
     # -- requests to helpers
 
     def _disturb_request(self, aim: Aim) -> list[str]:
-        """Disturb a request, or kill the node that has sent it. Clients go on, so that a retry meets their updates."""
+        """Disturb a request, or kill the node that has sent it. Clients continue, and compete with a retry."""
         reach = self._reach_in_service(aim, "any")
         if aim.crash == KILL:
             return [*reach, *self._crash(aim, "source")]

@@ -84,7 +84,8 @@ class Connection:
 
     async def _carry_replies(self) -> None:
         while chunk := await self._receive(self._helper):
-            request, protocol, head = self._request, self._protocol, chunk[:HEAD_BYTES]
+            request, protocol = self._request, self._protocol
+            head = chunk[:HEAD_BYTES]
             if protocol is None or request is None:
                 self._has_helper_spoken = True
             elif not protocol.is_interim(head):

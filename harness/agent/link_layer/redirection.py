@@ -2,7 +2,7 @@
 
 An ordinary proxy accepts every connection, even while the helper is down. A script that waits for the helper's port
 would be misled by that. So the proxy gets the first packet of each connection through a packet queue, and connects to
-the helper before it lets that packet go on:
+the helper before it lets that packet continue:
 
     the helper         the node's packet                          the node sees
     accepts            is redirected to the proxy                 a connection

@@ -3,12 +3,17 @@
 from collections import Counter
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.definition.profiles import REQUESTS
+from splitbrain.harness.checks.points import list_point_rows
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.definition.profiles import PROFILES, REQUESTS
 from splitbrain.harness.explore.requests import OUTCOMES, RequestSweep
 from splitbrain.harness.explore.sweep import CRASHES, FailedPoint, Sweep
+from support.gateway_runs import ADAPTER
 
 COMMIT = "db: COMMIT (INSERT jobs ~001)"
 WRITES = [COMMIT, "db: INSERT jobs ~001", "s3: PUT /data/#"]
@@ -90,3 +95,19 @@ def test_other_profiles_crash_a_node_only_after_a_write():
         aim = sweep.choose("p", "p", CRASHES, Random(number))
         sweep.note_hit("p", "p", next(filter(aim.matches, sweep.seen)), aim.crash, ())
     assert sorted(sweep.hits["p"]) == sweep.seen
+
+
+def test_the_reply_to_a_read_is_not_counted_as_left():
+    rows = list_point_rows(Counter(list_points([COMMIT, READ])), faults=())
+    assert {row.point for row in rows} == {*list_points([COMMIT]), f"before {READ}"}
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "revision", "has_requests"),
+    [("explore", 12, True), ("explore,-link", 12, False), ("explore", 11, False)],
+)
+def test_the_profile_and_the_proxy_need_the_fault_and_its_revision(nemesis, revision, has_requests):
+    options = Options(system=ADAPTER, env="local", nodes=3, nemesis=nemesis, revision=revision)
+    tests = [define(options, seed) for seed in range(len(PROFILES))]
+    assert (REQUESTS in {test.profile for test in tests}) == has_requests
+    assert any(test.needs_link_layer for test in tests) == has_requests
