@@ -28,7 +28,7 @@ from splitbrain.harness.cluster.ledger import EXITS, RECOVERY
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.points import Point
 from splitbrain.harness.nemesis.fault import AT
-from splitbrain.harness.nemesis.faults.helpers import HELPER_KILLED
+from splitbrain.harness.nemesis.history import HELPER_KILLED
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.safety.escape import short
 

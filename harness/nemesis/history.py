@@ -26,6 +26,9 @@ Evidence = Mapping[str, object]
 RESOLVED: Final = "resolved"
 """The key in an invocation's value for the injection to repeat, instead of resolving the fault again."""
 
+HELPER_KILLED: Final = "helper_killed"
+"""The key of the evidence that names a helper which was killed."""
+
 IS_CLOSING: Final = "is_closing"
 """The key in a request that marks a fault which only serves to look at every copy at the end (`run.copies`)."""
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
 
 from splitbrain.harness.agent.measurements import ProcessSample
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node, PacketFilter
-from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.history import HELPER_KILLED, Evidence
 from splitbrain.harness.nemesis.injection import (
     Injection,
     Observations,
@@ -16,9 +15,6 @@ from splitbrain.harness.nemesis.injection import (
     describe_remaining_filters,
 )
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-
-HELPER_KILLED: Final = "helper_killed"
-"""The key of the evidence that names a helper which was killed."""
 
 
 class _ProcessInjection(Injection, frozen=True):
