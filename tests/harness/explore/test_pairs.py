@@ -29,7 +29,7 @@ UNDISTURBED = "inspect, undisturbed"
 REPEATED = "inspect, repeated without a pause"
 CUSTOM = ("compact", "freeze")
 BUILT_IN = ("partition", "pause", "kill", "restart", "disk", "packets", "clock", *profiles.ACTION_FAULTS)
-WITH_EPISODES = sorted(profiles.PROFILES.keys() - {"load", "mix", profiles.FIRST_START})
+WITH_EPISODES = sorted(profiles.PROFILES.keys() - {"load", "mix", profiles.FIRST_START, profiles.REQUESTS})
 
 
 def build_situation(nodes=3, has_leader=True, has_failover=True, excluded=()):
