@@ -19,6 +19,7 @@ from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Helpers, Node
 from splitbrain.harness.environments.points import Disturbance, RequestProxies
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nodes.timeouts import describe_setting
 
 _AFTERMATH_S = 2.0
@@ -179,6 +180,17 @@ class HelperLinks:
     async def resume(self, helper: str) -> None:
         await self._helpers.find_process(helper).resume()
         await self._end_outage(_PAUSE)
+
+    async def list_gaps(self) -> list[Gap]:
+        """Warn of each helper that was killed or paused, although the nodes do not seem to use it.
+
+        The run is still valid, because a node may also reach a helper through shared files.
+        """
+        unused = await self._helpers.list_unused() if self._targeted else ()
+        problem = "no node has connected to the helper {}, so killing or pausing it may have tested nothing"
+        advice = "check that the nodes are configured with its address"
+        names = sorted(self._targeted.intersection(unused))
+        return [Gap(Effect.WARN, f"service {name}", problem.format(name), advice) for name in names]
 
     # -- excuses
 

@@ -164,6 +164,10 @@ class Helpers(ABC):
         """Return the helpers on which the node depends. One that only connects to the node is not among them."""
 
     @abstractmethod
+    async def list_unused(self) -> Collection[str]:
+        """Return the helpers to which no node has connected, even through another helper, as far as that is known."""
+
+    @abstractmethod
     async def cut(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
         """Drop the packets from the helpers to exactly the `deaf` nodes, and from exactly the `mute` ones to them."""
 

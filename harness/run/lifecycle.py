@@ -89,6 +89,8 @@ async def collect_observations(session: Session, workers: Sequence[Worker]) -> N
     if cluster.members.is_unconfirmed:
         advice = "let the leader's `status` report `members`"
         cluster.ledger.note_gap(Gap(Effect.WARN, "members", "no change of membership was confirmed", advice))
+    for gap in await cluster.helpers.list_gaps():
+        cluster.ledger.note_gap(gap)
     if environment.points is not None:
         observations.points = await environment.points.count(session.test.nodes)
     observations.unused = await environment.find_unused()

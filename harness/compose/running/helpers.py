@@ -43,6 +43,9 @@ class ProjectHelpers(FilteredHelpers):
     async def list_dependencies(self, node: Node) -> Sequence[Dependency]:
         return await self._dependencies.list_of_node(node)
 
+    async def list_unused(self) -> Collection[str]:
+        return await self._dependencies.list_unused_by_nodes()
+
     def find_process(self, helper: str) -> HelperProcess:
         if helper not in self._containers.helpers:
             raise EnvironmentFailure(f"the project has no helper {short(helper)}")
@@ -101,6 +104,22 @@ class HelperDependencies:
             for name, address in self.get_addresses().items()
             if name in declared or address in traffic.contacted
         ]
+
+    async def list_unused_by_nodes(self) -> list[str]:
+        """Return the helpers to which no node has connected, and which no contacted helper declares as a dependency."""
+        if not self._is_watching:
+            return []
+        traffic = await gather_all(map(self.filters.measure_helpers, self.nodes))
+        contacted = {address for of_node in traffic for address in of_node.contacted}
+        separable = self.list_separable()
+        # A helper that is not separable may be in use without a trace, for example through a node's loopback.
+        used = [
+            name
+            for name, address in self.get_addresses().items()
+            if name not in self.nodes and (address in contacted or name not in separable)
+        ]
+        used += self._list_declared(used)
+        return [name for name in separable if name not in used]
 
     async def count_dropped_of_node(self, node: Node) -> int:
         """Return how many packets between the node and its dependencies the current partition has dropped."""

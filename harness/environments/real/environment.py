@@ -151,7 +151,10 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         self._transfer = FileTransfer(self._call_agent)
         self._listed_helpers = find_helpers(system)
         self._machine_names = (*self.nodes, *self._listed_helpers)
-        self._adapter_helpers = AdapterHelpers(self, self._filters, self._get_helper_addresses, self._transfer)
+        machine_filters = NodeFilters(self._machine_names, self._machines, self._call_agent, system)
+        self._adapter_helpers = AdapterHelpers(
+            self, self._filters, machine_filters, self._get_helper_addresses, self._transfer
+        )
         self.helpers = self._adapter_helpers if self._listed_helpers else None
         self._connectivity = Connectivity(self, self.nodes, self._locations, self._call_agent)
         self._data_files = NodeDataFiles(self._call_agent, self._layers.spared)
@@ -329,6 +332,10 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     async def _start_helpers(self) -> None:
         """Start the adapter's helpers in order, each when the one before it is ready, and then the link layer."""
+        if not self._listed_helpers:
+            return
+        if Capability.PARTITION in self.capabilities:
+            await self._adapter_helpers.watch_contacts()
         answers = get_run_state(self._system).answers
         for name, helper in self._listed_helpers.items():
             command = read_command(self._system.name, helper, self._locate(name))
@@ -337,8 +344,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             answers.note("files", helper.files)
             program = await self._create_helper_program(name, command)
             await self._adapter_helpers.set_up(program, self._system.startup_timeout_s)
-        if self._listed_helpers:
-            await self._layers.install_proxies(self._get_helper_addresses())
+        await self._layers.install_proxies(self._get_helper_addresses())
 
     async def _create_helper_program(self, name: str, command: list[str]) -> HelperProgram:
         return AgentProgram(name, self._listed_helpers[name], command, self._call_agent, self)

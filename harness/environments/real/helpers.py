@@ -143,12 +143,16 @@ class AgentProgram(HelperProgram):
 
 
 class AdapterHelpers(FilteredHelpers):
-    """The helpers that an adapter lists. Every node depends on each of them."""
+    """The helpers that an adapter lists. Every node depends on each of them.
+
+    `machine_filters` reach the helpers' machines as well as the nodes, since a helper may be a proxy for another.
+    """
 
     def __init__(
         self,
         environment: Environment,
         filters: NodeFilters,
+        machine_filters: NodeFilters,
         get_addresses: Callable[[], Mapping[str, str]],
         transfer: FileTransfer,
     ) -> None:
@@ -158,6 +162,8 @@ class AdapterHelpers(FilteredHelpers):
         self._started: set[str] = set()
         self._ready: set[str] = set()
         self._environment = environment
+        self._machine_filters = machine_filters
+        self._is_watching = False
         self._transfer = transfer
 
     def list_separable(self) -> tuple[str, ...]:
@@ -166,6 +172,23 @@ class AdapterHelpers(FilteredHelpers):
     async def list_dependencies(self, node: Node) -> Sequence[Dependency]:
         dropped = (await self._filters.measure_helpers(node)).dropped
         return [Dependency(name, True, dropped.get(address, 0)) for name, address in self._get_addresses().items()]
+
+    async def watch_contacts(self) -> None:
+        """Notice who connects to each helper. A program may do that only once, as soon as it starts."""
+        await self._machine_filters.watch_contacts(sorted(self._get_addresses().values()))
+        self._is_watching = True
+
+    async def list_unused(self) -> Collection[str]:
+        if not self._is_watching:
+            return ()
+        unused = dict(self._get_addresses())
+        users = list(self._environment.nodes)
+        while users and unused:
+            contacted = (await self._machine_filters.measure_helpers(users.pop())).contacted
+            for helper in [name for name, address in unused.items() if address in contacted]:
+                del unused[helper]
+                users.append(helper)
+        return unused.keys()
 
     def find_process(self, helper: str) -> HelperProcess:
         if helper not in self.programs:

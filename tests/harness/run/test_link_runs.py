@@ -142,6 +142,22 @@ def test_a_lone_node_may_lose_its_helper_in_each_way(tmp_path, environment):
     results = play(tmp_path, "Gateway", "exit", *steps, options=f"--env {environment}")
     assert results["verdict"] == "valid", results["reason"]
     assert [bool(row["evidence"]) for row in results["faults"]] == [True] * 5
+    assert "service store" not in results["warnings"]
+
+
+@pytest.mark.parametrize("fault", ["kill", pytest.param("pause", marks=pytest.mark.slow)])
+def test_a_fault_at_a_helper_that_no_node_uses_gets_a_warning(tmp_path, fault):
+    """The node reaches `origin` only through `store`, and does not use `idle` at all."""
+    connect = "import socket, sys; socket.create_connection((sys.argv[1], 8000)).close()"
+    visit = f"['python3', '-c', {connect!r}, nodes[0].helpers['origin'].address]"
+    lines = [
+        "helpers = {name: describe_store() for name in ('origin', 'store', 'idle')}",
+        f"def form(self, nodes): nodes[0].helpers['store'].run({visit})",
+    ]
+    steps = [step for name in ("origin", "idle") for step in (f"start {fault}:helper={name}", f"stop {fault}")]
+    results = play(tmp_path, declare(tmp_path, *lines), "report", *steps)
+    assert results["verdict"] == "valid", results["reason"]
+    assert [topic for topic in results["warnings"] if topic.startswith("service")] == ["service idle"]
 
 
 def test_packets_are_those_of_the_helper_if_the_nodes_have_no_other_traffic(tmp_path):
@@ -241,7 +257,7 @@ for request in map(json.loads, sys.stdin):
 """
 
 
-def run_project(directory, behaviour, options):
+def run_project(directory, behaviour, options, helpers=("store",)):
     require_compose()
     for name in ("gateway.py", "gateway_programs.py"):
         shutil.copy(SUPPORT / name, directory)
@@ -249,8 +265,8 @@ def run_project(directory, behaviour, options):
     common = {"image": find_shell_image(), "init": True, "volumes": [".:/app:ro"]}
     program = "python3 /app/gateway_programs.py"
     services = {
-        "app": {**common, "command": f"{program} gateway 7000 store:8000 {behaviour}", "depends_on": ["store"]},
-        "store": {**common, "command": f"sh -c 'mkdir -p data; {program} store 8000'"},
+        "app": {**common, "command": f"{program} gateway 7000 store:8000 {behaviour}", "depends_on": [*helpers]},
+        **{name: {**common, "command": f"sh -c 'mkdir -p data; {program} store 8000'"} for name in helpers},
     }
     section = {"nodes": ["app"], "port": 7000, "client": [sys.executable, "client.py"], "workloads": ["set"]}
     file = write_project(directory, services, {**section, "operation_timeout_s": 3})
@@ -272,3 +288,12 @@ def test_a_fault_aims_at_a_helper_in_compose(tmp_path, fault):
     results = run_project(tmp_path, "retry-once", f"--nemesis {fault}:helper=store --interval 1 --time-limit 3")
     assert results["verdict"] == "valid", results["reason"]
     assert results["faults"]
+    assert "service store" not in results["warnings"]
+
+
+@pytest.mark.docker
+@pytest.mark.slow
+def test_a_dependency_that_no_node_uses_gets_a_warning_in_compose(tmp_path):
+    results = run_project(tmp_path, "report", f"--nemesis pause:helper=idle {BRIEF}", helpers=("store", "idle"))
+    assert results["verdict"] == "valid", results["reason"]
+    assert "service idle" in results["warnings"]
