@@ -63,12 +63,20 @@ class RequestSweep:
         self._missed.update(filter(aim.matches, self._counts))
 
     def has_untried_writes(self, sweep: Sweep) -> bool:
-        """Return whether the nodes send a write that has had no outcome yet, in this run or in an earlier run."""
+        """Return whether a write is worth waiting for, and has had no outcome in this run or in an earlier run."""
         tried = sweep.hits.get(REQUESTS, {})
         return any(point not in tried for point, _ in _list_pairs(self._list_awaited(), OUTCOMES[:1]))
 
+    def list_undisturbed_writes(self, sweep: Sweep) -> list[str]:
+        """Return the points of the writes that the nodes send, and that no fault of any profile has ever hit."""
+        hit = {point for points in sweep.hits.values() for point in points}
+        return sorted(point for point, _ in _list_pairs(self._list_repeated(), OUTCOMES[:1]) if point not in hit)
+
+    def _list_repeated(self) -> list[str]:
+        return [point for point, count in self._counts.items() if count >= _MIN_COUNT]
+
     def _list_awaited(self) -> list[str]:
-        return [point for point, count in self._counts.items() if count >= _MIN_COUNT and point not in self._missed]
+        return [point for point in self._list_repeated() if point not in self._missed]
 
     def choose(self, sweep: Sweep, outcomes: Collection[Crash], random: Random, has_hit: bool) -> Aim:
         """Return the aim at all points with the lowest cost. It also matches points that no node has come to yet.

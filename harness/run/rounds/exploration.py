@@ -251,13 +251,8 @@ class ExploredScripts:
 
     def _lacks_writes(self) -> bool:
         """Return whether the run is to continue until each write to a helper has had its first outcome."""
-        if not (self._aims_at_points and self._points.has_untried_writes):
-            return False
-        if self._elapsed_s < self._test.time_limit_s + profiles.REQUESTS_OVERTIME_S:
-            return True
-        message = "some writes to helpers were never disturbed"
-        self._gaps.append(Gap(Effect.WARN, "episodes", message, "raise --time-limit, or run again in the same store"))
-        return False
+        has_overtime = self._elapsed_s < self._test.time_limit_s + profiles.REQUESTS_OVERTIME_S
+        return has_overtime and self._aims_at_points and self._points.has_untried_writes
 
     def _lacks_episodes(self, rounds: Sequence[Round]) -> bool:
         test = self._test

@@ -33,7 +33,7 @@ from splitbrain.harness.explore.sweep import (
     Sweep,
     name_sweep,
 )
-from splitbrain.harness.gaps import Gap
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import format_fault
 from splitbrain.harness.nemesis.player import Played
@@ -41,6 +41,7 @@ from splitbrain.harness.nemesis.scenario import WaitForPoint, awaits_first_updat
 from splitbrain.harness.run.rounds.retries import FailedPoints
 from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS
 from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -121,7 +122,8 @@ class PointRounds:
         return aim
 
     def _choose_new_aim(self, sweep: Sweep, action: str | None) -> Aim:
-        name, activity = name_sweep(self._profile, action), self._name_activity(action)
+        name = name_sweep(self._profile, action)
+        activity = self._name_activity(action)
         if self._profile == profiles.REQUESTS:
             aim = self._requests.choose(sweep, self._crashes, self._random, has_hit=self.hits > 0)
             return sweep.skip_tried_contexts(name, activity, aim)
@@ -218,7 +220,8 @@ class PointRounds:
         )
 
     def _note_hit(self, crash: FailedPoint, played: Played, has_failed: bool) -> None:
-        name, activity = name_sweep(self._profile, crash.action), self._name_activity(crash.action)
+        name = name_sweep(self._profile, crash.action)
+        activity = self._name_activity(crash.action)
         # A condition may lead to points that the profile does not reach otherwise, and for which it must not wait.
         passed = {} if played.condition else played.passed
         with self._memory.open() as sweep:
@@ -230,7 +233,8 @@ class PointRounds:
 
     def _note_escape(self, aim: Aim, played: Played) -> None:
         """Count a try at a point whose node has exited before the crash, or all later episodes would aim there."""
-        name, activity = name_sweep(self._profile, aim.action), self._name_activity(aim.action)
+        name = name_sweep(self._profile, aim.action)
+        activity = self._name_activity(aim.action)
         self._misses.append(played.problem)
         with self._memory.open() as sweep:
             for point in played.reached.values():
@@ -271,7 +275,18 @@ class PointRounds:
         return self._failed.list_requests(self._crashes_of_any_profile)
 
     def list_gaps(self) -> list[Gap]:
-        return self._failed.list_gaps()
+        return [*self._failed.list_gaps(), *self._warn_of_undisturbed_writes()]
+
+    def _warn_of_undisturbed_writes(self) -> list[Gap]:
+        if self._profile != profiles.REQUESTS:
+            return []
+        points = self._requests.list_undisturbed_writes(self._memory.read())
+        if not points:
+            return []
+        others = f" and {len(points) - 1} more" if len(points) > 1 else ""
+        message = f"some writes to helpers were never disturbed: `{short(points[0], 200)}`{others}"
+        advice = "run again in the same store, or wait for a rare write with --nemesis link:at=PATTERN"
+        return [Gap(Effect.WARN, "episodes", message, advice)]
 
     def find_reason_to_give_up(self) -> str | None:
         """Return why no further episode should aim at a point, if too many have missed theirs."""

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from splitbrain.harness.checks.points import list_point_rows
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
-from splitbrain.harness.definition.profiles import PROFILES, REQUESTS
+from splitbrain.harness.definition.profiles import PROFILES, RECOVERY, REQUESTS
 from splitbrain.harness.explore.requests import OUTCOMES, RequestSweep
 from splitbrain.harness.explore.sweep import CRASHES, FailedPoint, Sweep
 from support.gateway_runs import ADAPTER
@@ -73,6 +73,16 @@ def test_at_most_one_episode_waits_for_the_requests_of_the_start():
     run = Run(WRITES[1:], at_start=["db: COMMIT (CREATE ~002)", "db: CREATE ~002"])
     assert [request for request, _ in run.play(9)].count(None) == 1
     assert not run.requests.has_untried_writes(run.sweep)
+    assert run.requests.list_undisturbed_writes(run.sweep) == []
+
+
+def test_a_write_that_an_episode_has_missed_is_reported_until_any_profile_hits_it():
+    run = Run(WRITES[1:], between=[COMMIT, READ])
+    run.play(9)
+    assert not run.requests.has_untried_writes(run.sweep)
+    assert run.requests.list_undisturbed_writes(run.sweep) == [f"after {COMMIT}"]
+    run.sweep.note_hit(RECOVERY, RECOVERY, f"after {COMMIT}", "kill", ())
+    assert run.requests.list_undisturbed_writes(run.sweep) == []
 
 
 def test_a_known_failure_sits_out_one_sweep():
