@@ -489,7 +489,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def _start_first_time(self, node: Node) -> None:
         await self._run_setup_commands(node)
-        await self._layers.prepare_first_start(node)
+        await self._layers.prepare_first_start(node, may_be_awaited=True)  # through `depends_on`
         await self.start(node)
 
     async def start(self, node: Node) -> None:

@@ -27,6 +27,7 @@ from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
 from splitbrain.harness.systems import commands
 from splitbrain.harness.systems.commands import ask_adapter
+from splitbrain.harness.systems.support import declares
 
 
 class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
@@ -108,7 +109,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         await self._write_files(node)
         await self._run_setup_commands(node)
         await self._create_role_containers(node)
-        await self._layers.prepare_first_start(node)
+        await self._layers.prepare_first_start(node, may_be_awaited=declares(type(self._system), "setup_commands"))
         await self.start(node)
 
     async def prepare(self, node: Node) -> None:

@@ -84,7 +84,7 @@ from splitbrain.harness.systems.commands import (
 from splitbrain.harness.systems.fault_methods import FaultMethods
 from splitbrain.harness.systems.helpers import find_helpers, read_command
 from splitbrain.harness.systems.run_state import create_random, get_run_state
-from splitbrain.harness.systems.support import changes_singly
+from splitbrain.harness.systems.support import changes_singly, declares
 
 CHAIN_PREFIX = "SB"
 """The prefix of all our iptables chains."""
@@ -285,7 +285,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         await self.set_clock(node, ClockSetting())
         await self.set_disk(node, DiskSetting())
         await self._run_setup_commands(node)
-        await self._layers.prepare_first_start(node)
+        await self._layers.prepare_first_start(node, may_be_awaited=declares(type(self._system), "setup_commands"))
         await self.start(node)
 
     async def _run_setup_commands(self, node: Node) -> None:

@@ -150,18 +150,24 @@ class NodeLayers:
         if self.proxies.is_installed and self._environment.first_start_watch is None:
             await gather_all(self._call(node, LINK, "count_points", reset=True) for node in self._environment.nodes)
 
-    async def prepare_first_start(self, node: Node) -> None:
-        """If the first start is tested, make the node's setup durable. Watch only the last node that is set up.
+    async def prepare_first_start(self, node: Node, may_be_awaited: bool) -> None:
+        """If the first start is tested, make the node's setup durable, and begin to watch the nodes.
 
-        The setup commands of one node may wait for another, which must not be held meanwhile.
+        A node `may_be_awaited` by the setup of another node, and must then not be held until all nodes are set up.
         """
         if (watch := self._environment.first_start_watch) is None or (points := self.points) is None:
             return
         if self.has_disk:
             await self._call_agent(node, "sync_baseline")
+        if node not in watch.nodes:
+            return
         self._set_up.add(node)
-        if node in watch.nodes and self._set_up.issuperset(watch.nodes):
+        # All nodes create their files alike, so one node is enough. But often only one creates the tables in a helper.
+        needs_every_node = self.proxies.is_installed
+        if needs_every_node and not may_be_awaited:
             await points.watch(node, watch)
+        elif self._set_up.issuperset(watch.nodes):
+            await gather_all(points.watch(each, watch) for each in (watch.nodes if needs_every_node else [node]))
 
     async def note_kill(self, node: Node) -> None:
         """Tell the layers that can hold a node that processes of the node have been killed."""
