@@ -19,7 +19,7 @@ class Library(System):
 
     module = ""
     workloads = ["set"]
-    exclude_faults = ["disk"]  # the nodes have no data of their own
+    exclude_faults = ["disk"]  # the nodes keep no data on their disks
     operation_timeout_s = 10  # a retry must end within its operation
 
     def files(self, node, nodes):

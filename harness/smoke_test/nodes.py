@@ -12,6 +12,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple, TypeVar
 
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.harness.agent.measurements import Listener, PortUse
 from splitbrain.harness.clients.base import Client, Definite, Indefinite
 from splitbrain.harness.cluster.base import MUST_STAY_IN_FOREGROUND, FormError
@@ -26,6 +27,7 @@ from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.commands import find_configured_paths
+from splitbrain.harness.systems.helpers import find_helpers
 from splitbrain.harness.systems.support import find_lacking
 
 T = TypeVar("T")
@@ -53,7 +55,9 @@ async def check_start(fixture: Fixture) -> str:
         raise StepFailed(problem)
     fixture.ready_ns = fixture.environment.now_ns()
     await fixture.mark_files()
-    return f"{len(fixture.test.nodes)} nodes were ready after {(fixture.ready_ns - began_ns) / 1e9:.1f} s"
+    outcome = f"{len(fixture.test.nodes)} nodes were ready after {(fixture.ready_ns - began_ns) / 1e9:.1f} s"
+    helpers = find_helpers(fixture.system)
+    return f"{outcome}, with the {pluralize('helper', len(helpers))} {', '.join(helpers)}" if helpers else outcome
 
 
 class _Diagnosis(NamedTuple):

@@ -31,6 +31,7 @@ from splitbrain.harness.safety import escape
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.helpers import find_helpers
 from splitbrain.harness.systems.program import describe_programs
 from splitbrain.harness.timeline.crash_choice import choose_reported_crashes
 from splitbrain.harness.timeline.entry import TimelineEntry
@@ -165,6 +166,9 @@ class Document:
         cluster = ", ".join(test.nodes)
         if test.environment == "sim":
             cluster += f", simulated with the seed {test.seed}"
+        if helpers := find_helpers(self._system):
+            services = [f"{name} ({helper.image or f'port {helper.port}'})" for name, helper in helpers.items()]
+            cluster += f"; the nodes use services that are not under test, called helpers: {', '.join(services)}"
         return {
             "Version": "; ".join(self._list_versions()) or "not recorded",
             "Settings": settings or "the defaults",

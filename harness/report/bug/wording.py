@@ -10,6 +10,7 @@ from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.crash_recorder import NO_DATA_WANTED
 from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.fault import HELPER
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.report.evidence import is_custom_fault
 from splitbrain.harness.safety.escape import short
@@ -149,10 +150,11 @@ def _explain_fault(row: FaultRow) -> str:
         return f"`{short(row.fault)}` is an action that the tester wrote for this system, and ran on the named nodes."
     about = FAULTS[row.fault].about
     without_pattern = re.sub(r"=/.*/", "", row.asked)  # as in `disk:lose:on=/compaction/`
-    for word in without_pattern.split(":")[1:]:
-        if word in about.kinds:
-            return f"`{row.fault}` ({word}) {about.kinds[word]}."
-    return f"`{row.fault}` {about.does}."
+    words = without_pattern.split(":")[1:]
+    kind = next((word for word in words if word in about.kinds), None)
+    sentence = f"`{row.fault}` ({kind}) {about.kinds[kind]}." if kind else f"`{row.fault}` {about.does}."
+    helper = next((word.partition("=")[2] for word in words if word.startswith(f"{HELPER}=")), None)
+    return f"{sentence} Here it was aimed at the helper {short(helper)}." if helper else sentence
 
 
 def rephrase(text: str, timeline: str) -> str:

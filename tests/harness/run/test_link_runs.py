@@ -172,6 +172,11 @@ def test_a_helper_is_killed_only_on_request_and_excuses_no_loss(tmp_path, fault,
     results = run(tmp_path, "Volatile", f"--nemesis {fault} {BRIEF} --recovery-timeout 5")
     assert results["verdict"] == verdict
     assert ("store" in results["reason"]) == (verdict == "invalid")
+    if verdict == "invalid":
+        adapter = f"{SUPPORT / 'gateway.py'}:Volatile"
+        run_command(tmp_path, "export", "run", "--bug-report", "report", "--system", adapter)
+        report = (tmp_path / "report" / "README.md").read_text()
+        assert "store (port 8000)" in report.replace("\\", "")
 
 
 @pytest.mark.parametrize(
@@ -221,10 +226,41 @@ def test_later_runs_continue_the_sweep_of_a_correct_system(tmp_path):
 
 
 @pytest.mark.slow
+def test_a_write_that_no_episode_meets_gets_a_warning(tmp_path):
+    """The gateway exits in the first episode, and its next start sends a write that never comes in service."""
+    adapter = declare(tmp_path, "pass")
+    programs = tmp_path / "gateway_programs.py"
+    register = "    for _ in range(2):\n        Gateway.ask(Gateway, '/starts', [0])\n"
+    register += "    Gateway.connection_to_store = None\n"
+    serve = "    socketserver.ThreadingTCPServer(("
+    programs.write_text(programs.read_text().replace(serve, register + serve))
+    results = run(tmp_path, adapter, "--nemesis explore:points-requests --time-limit 20 --tuning on-error=exit")
+    assert results["verdict"] == "valid", results["reason"]
+    assert "POST /starts" in results["warnings"]["episodes"]
+
+
+@pytest.mark.slow
 def test_other_profiles_crash_a_node_without_files_after_its_writes(tmp_path):
     results = run(tmp_path, "Gateway", "--nemesis explore:points-service --time-limit 6")
     assert results["verdict"] == "valid", results["reason"]
     assert {row["point"]["name"] for row in results["faults"] if row.get("point")} == {f"after {WRITE}"}
+
+
+@pytest.mark.slow
+def test_a_node_that_alone_writes_at_its_first_start_is_crashed_there(tmp_path):
+    post = "import sys, urllib.request as r; r.urlopen(sys.argv[1], b'0')"
+    migrate = f'[ $0 != n1 ] || python3 -c "{post}" http://$STORE/schema; exec python3 "$@"'
+    command = f"['sh', '-c', {migrate!r}, node.name, *super().command(node, nodes)[1:]]"
+    lines = [
+        "def variables(self, node, nodes): return {'STORE': node.helpers['store'].address + ':8000'}",
+        f"def command(self, node, nodes): return {command}",
+        # The other nodes take longer to be set up, so that n1 starts first.
+        "def files(self, node, nodes): return FILES | {str(i): '' for i in range(0 if node.name == 'n1' else 200)}",
+    ]
+    results = run(tmp_path, declare(tmp_path, *lines), "--nodes 3 --nemesis explore:points-first-start --time-limit 1")
+    assert results["verdict"] == "valid", results["reason"]
+    points = [row["point"] for row in results["faults"] if row.get("point")]
+    assert [(point["node"], point["name"]) for point in points] == [("n1", "after store: POST /schema")]
 
 
 def test_the_example_blames_the_retries_of_a_library(tmp_path):
