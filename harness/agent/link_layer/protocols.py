@@ -159,6 +159,8 @@ class _Resp(Protocol):
         verb, key = next(keyed, ("", ""))
         # The checksum of a script is all that tells it from other scripts.
         shape = key[:6] if verb.startswith("EVALSHA") else generalize(key)
+        if shape.startswith("/"):  # `SET /jobs` would pass for an HTTP request, and be answered with the status 500
+            shape = f'"{shape}"'
         verbs = " ".join(self._verbs)
         mark = READ_MARK if self._READS.issuperset(set(self._verbs) - self._BRACKETS or self._verbs) else ""
         return Request(_clean(f"{verbs} {shape}".strip()) + mark, _clean(f"{verbs} {key}".strip()))

@@ -1,10 +1,12 @@
 """The names of requests, and what replies say about their effect."""
 
+import re
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.link_layer.names import AFTER, RequestPoint, parse_point
+from splitbrain.harness.agent.link_layer.names import AFTER, ERROR, POINTS_BY_OUTCOME, RequestPoint, parse_point
 from splitbrain.harness.agent.link_layer.protocols import detect_protocol, generalize
 
 STARTUP = b"\0\0\0\x17\0\3\0\0user\0postgres\0\0"
@@ -61,6 +63,18 @@ class Session:
 )
 def test_requests_have_names(head, name):
     assert read(head).name == name
+
+
+@given(st.text("/a1: ", min_size=1))
+def test_only_a_request_in_http_can_get_the_status_500(text):
+    def can_get_error(request):
+        return re.search(POINTS_BY_OUTCOME[ERROR], str(classify(request))) is not None
+
+    assert can_get_error(read(http(f"PUT /{text.replace(' ', '')}")))
+    assert not can_get_error(read(resp(f"SET {text} 1")))
+    assert not can_get_error(read(resp(f"EVALSHA {text} 1")))
+    assert not can_get_error(Session().ask(f"INSERT {text}"))
+    assert not can_get_error(Session().ask(f"INSERT INTO {text}"))
 
 
 @given(st.uuids(), st.integers(0))
