@@ -24,8 +24,10 @@ from splitbrain.harness.stored_runs.jobs import Cell, Job, Rotation, Turn
 _MAX_SAMPLED_SEEDS = 4 * len(profiles.PROFILES)
 """Profiles repeat after one rotation of a shard's seeds, except that `--tuning random` may rule some out for a seed."""
 
-_ORDER = (profiles.ACTIONS, *(name for name in profiles.PROFILES if name != profiles.ACTIONS))
-"""No other profile is sure to call an action. Of the others, those that find least come last."""
+_FIRST = (profiles.REQUESTS, profiles.ACTIONS)
+"""No other profile loses the reply of a helper, or is sure to call an action."""
+_ORDER = (*_FIRST, *(name for name in profiles.PROFILES if name not in _FIRST))
+"""The profiles that find least come last."""
 
 
 class FirstJob(Struct, frozen=True):

@@ -29,7 +29,7 @@ from splitbrain.harness.campaign.runner import CampaignRunner
 from splitbrain.harness.campaign.warnings import group_warnings
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
-from splitbrain.harness.definition.profiles import ACTIONS, COMMON_PROFILES
+from splitbrain.harness.definition.profiles import ACTIONS, COMMON_PROFILES, REQUESTS
 from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.report.campaign.files import write_campaign_reports
 from splitbrain.harness.report.campaign.text import render_summary
@@ -40,6 +40,7 @@ from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.stored_runs.verification import build_row, read_record
 from support import SUPPORT
 from support.campaigns import STALE
+from support.gateway_runs import ADAPTER
 from support.layers import require_layers
 from support.local_commands import run_command
 
@@ -80,6 +81,14 @@ def test_failures_come_first_and_then_each_other_profile_once(cells, first_seed,
     owed = {(job.cell, profiles[job]) for job in jobs} - {(job.cell, profiles[job]) for job in retries}
     assert (set(turns), len(turns)) == (owed, len(owed))
     assert all(profile != ACTIONS for _, profile in turns[len(cells) :])
+
+
+@pytest.mark.parametrize("first_seed", [1, 7])
+def test_a_system_with_helpers_begins_with_requests_and_then_actions(first_seed):
+    cells = [Cell(env="local", system=ADAPTER, nodes=3, nemesis="explore")]
+    seeds = range(first_seed, first_seed + 40)
+    rotation = list_first_jobs(expand_jobs(cells, seeds, ()), define_cells(cells, first_seed, True), seeds, ())
+    assert [first.turn.profile for first in rotation[:2]] == [REQUESTS, ACTIONS]
 
 
 def test_only_a_few_of_many_seeds_are_drawn(monkeypatch):
