@@ -1,5 +1,6 @@
 """Sets as rows of one Lance table."""
 
+import functools
 import os
 import threading
 
@@ -36,6 +37,12 @@ def add(key, element):
         open_latest().insert(row(key, element))
 
 
+@functools.lru_cache(maxsize=1)
+def read_rows(version):
+    """Each append adds a file, so a scan is slow. An audit reads many keys of the same version."""
+    return tables[0].to_table().to_pylist()
+
+
 def members(key):
     with turn:
-        return open_latest().to_table(filter=f"key = {key}")["element"].to_pylist()
+        return [each["element"] for each in read_rows(open_latest().version) if each["key"] == key]
