@@ -86,16 +86,24 @@ def list_suspect_requests(check: Check, faults: Sequence[FaultRow], events: Sequ
     A disturbed request mostly harms only the operation that it serves. Faults may hit many other requests before a read
     shows the harm.
     """
-    requests = [row.point for row in faults if row.point and row.point.is_request]
+    requests = [(row, row.point) for row in faults if row.point and row.point.is_request]
     if not requests or not isinstance(check.violation, Counterexample):
         return []
     on_key = [event for event in events if event.key == check.violation.key]
 
-    def is_key_in_use(time_ns: int) -> bool:
-        last_events = {event.process: event for event in on_key if event.time <= time_ns}
-        return any(event.type == "invoke" for event in last_events.values())
+    def is_key_in_use(begin_ns: int, end_ns: float) -> bool:
+        at_begin = {event.process: event for event in on_key if event.time <= begin_ns}
+        later = (event for event in on_key if begin_ns < event.time <= end_ns)
+        return any(event.type == "invoke" for event in (*at_begin.values(), *later))
 
-    return [point for point in requests if is_key_in_use(point.time_ns)]
+    return [point for row, point in requests if is_key_in_use(point.time_ns, _find_latest_hit_ns(row, point))]
+
+
+def _find_latest_hit_ns(row: FaultRow, point: Point) -> float:
+    """Return by when the fault had met its request. Without a held request, it had to wait for the next write."""
+    if f":{AT}=" in row.asked:
+        return point.time_ns
+    return math.inf if row.end is None else row.end * 1e9
 
 
 def list_earlier_faults(faults: Sequence[FaultRow], onset_s: float) -> list[FaultRow]:

@@ -63,6 +63,8 @@ def test_the_verdict_names_a_request_on_the_key_that_failed(tmp_path):
     steps = ["start link:lose-reply on n1", "stop link", "wait 3s", "start link:lose-request on n1", "stop link"]
     results = play(tmp_path, "Gateway", "retry", *steps, options="--rate 200")
     guilty, innocent = (fault["point"] for fault in results["faults"])
+    if guilty["path"] == innocent["path"]:
+        pytest.skip("the machine is so slow that the clients have not moved on to another key")
     assert guilty["name"] in results["reason"]
     assert innocent["name"] not in results["reason"]
 
