@@ -63,7 +63,7 @@ lint: test-setup ## check style and types
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy
-	$(VENV)/bin/mypy benchmarks scripts/changed_tests.py scripts/compile_kernels.py scripts/generate_reference.py scripts/mkdocs_hooks.py
+	$(VENV)/bin/mypy benchmarks scripts/changed_tests.py scripts/compile_kernels.py scripts/generate_reference.py scripts/mkdocs_hooks.py scripts/reference
 
 check: lint test ## run lint and test
 

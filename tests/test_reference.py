@@ -15,7 +15,8 @@ REFERENCE = ROOT / "docs" / "reference"
 
 
 @pytest.mark.integration
-def test_the_reference_is_up_to_date():
+def test_the_reference_is_up_to_date(monkeypatch):
+    monkeypatch.syspath_prepend(ROOT / "scripts")
     generated = runpy.run_path(str(ROOT / "scripts" / "generate_reference.py"))["generate_pages"]()
     stored = {path.name: path.read_text(encoding="utf-8") for path in REFERENCE.glob("*.md")}
     stale = sorted(name for name in generated.keys() | stored.keys() if generated.get(name) != stored.get(name))
