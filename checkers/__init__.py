@@ -8,7 +8,8 @@
     ]
     print(check(operations, models.register(initial=0)).render())
 
-This package does not depend on the test harness, and accepts histories from any source.
+This package does not depend on `harness`, and accepts histories from any source. Start reading at `api`. The README in
+this folder describes the layers of the package, its engines, and why its verdicts can be trusted.
 """
 
 from importlib import import_module

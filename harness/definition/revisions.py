@@ -1,7 +1,48 @@
-"""The revisions of the harness's behaviour. A test stores its revision, because its seed must keep giving the same run.
+"""Revisions: the numbered behaviours of splitbrain. A test stores its revision, so that its seed keeps its history.
+
+Each revision includes the revisions before it, and adds the following. The fields of `Behaviour` have the details.
+
+     2  Episodes begin after an update, and removed members may be left running.
+     3  The run ends with an audit. Until then, the history is the same as in revision 2.
+     4  Clients stop updating some keys around faults, and each round has an audit.
+     5  Workloads have deletes and large values, and `explore` has preloads and operators' actions.
+     6  The audit is a list of obligations with one deadline (`run.recovery`). Writers compete at the nodes that accept
+        their key, and `explore` reads every node's copy (`run.copies`).
+     7  Reading every node's copy includes reads of all keys through the followers. The audit also updates small
+        shards, and the empty keys within `max_keys`. Writers and the audit wait less for nodes that never answer.
+     8  The audit requires a sample of the old keys by the deadline before it reads all keys. It also writes each size
+        of value to an old key, and sends fewer requests to nodes that time out.
+     9  The audit reduces its load if a slow cluster times out under that load. It requires more old keys by the
+        deadline, and asks every node before it reports that an update fails.
+    10  A run that has failed still finishes its audit, and calls a custom fault again if its last call failed. The
+        waits for convergence allow for wrong clocks, as the verdict does. A node that refuses its former keys gets a
+        warning of its own. Old keys that refuse a large value are given a value that they have accepted before.
+    11  Episodes can have a condition, and do not wait for a failover that cannot come. `points-actions` is the first
+        profile. Some updates continue while recovery waits for a follower. Fewer rounds wait in full for eventual
+        consistency.
+    12  If the system has helpers, requests to them are points, and `explore` has the profile `points-requests`.
+
+A test that names no revision gets the latest, unless someone may rely on the history that its seed used to give.
+`default_revision.select_revision` applies the first of these rules that fits:
+
+- A simulated program under a pytest marker without `seeds` gets the latest revision.
+- The simulated Raft outside `explore`, and any test with explicit `operations`, get revision 1 if they have no
+  `preload` and no closing faults. They get revision 2 instead if they use `explore`, or if they change the members of
+  any system other than the simulated Raft itself.
+- A simulation with a pinned seed (`seeds` in the marker, or `seed` in `simulate`) gets revision 3. It gets revision 5
+  with `preload`, `max_value_bytes` or `eventual-register`, and revision 6 if it has closing faults or if the adapter
+  sets `max_keys` or `may_rejoin_as_standby`. A subclass of the simulated Raft that sets either attribute does not get
+  revision 1 either, unless the test has explicit `operations`.
+- Any other test gets the latest revision.
+
+If a pinned seed finds no violation in its default revision 3, but shows that the user's client can delete, it runs
+again in revision 5. `replay` and `shrink` keep the revision of the run.
 
 Only this module knows what a number means. Other code asks for a behaviour, as in `test.behaviour.retires_keys`.
-Every revision is permanent, so add as few as possible.
+
+To change what a seed does, add a field to `Behaviour`, and a revision that sets the field. Then add that revision's
+digests to tests/harness/run/pinned_histories.json, and never change the earlier digests. Every revision is permanent,
+so add as few as possible.
 """
 
 from __future__ import annotations
@@ -14,7 +55,7 @@ from msgspec.structs import replace
 
 
 class Behaviour(Struct, frozen=True, kw_only=True):
-    """The choices of the harness that change the history of a seed. The defaults are those of the first revision."""
+    """splitbrain's choices that change the history of a seed. The defaults describe the first revision."""
 
     waits_for_update: bool = False
     """Whether an episode of `explore` begins after an update, and its steps wait as long as the nodes need."""

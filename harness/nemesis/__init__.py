@@ -1,4 +1,22 @@
-"""The nemesis injects faults into the cluster. `FAULTS` maps the name of each built-in fault to its class."""
+"""The nemesis, which injects faults into the cluster. `FAULTS` maps the name of each built-in fault to its class.
+
+    fault, injection    the base classes: a fault as a test names it, and that fault resolved to concrete nodes
+    faults              the built-in faults
+    option, selection   parse `--nemesis`, and select the faults that are possible
+    random_schedule     decides when random faults start and stop; `explicit_schedule` repeats recorded times instead
+    triggers, watchers  inject a fault at a trace event, a log line or a crash point
+    scenario, player    the steps of a scenario, and their execution
+    worker              executes each start and stop of a fault, and records it in the history as a nemesis operation
+    controller          takes a fault through its life cycle, from the undo log to the last evidence
+
+*Evidence* is a measurement which shows that a fault took effect, such as a count of dropped packets. A fault without
+evidence has tested nothing, so it makes the run inconclusive. `splitbrain nemesis` lists the evidence of each fault.
+
+Several faults can be active at once, but the nemesis starts or stops only one fault at a time. Three things do not wait
+their turn: injecting a triggered fault, completing a membership change, and stopping a custom fault.
+
+On real nodes, a process beside each node applies the faults and takes the measurements; see `harness.agent`.
+"""
 
 from __future__ import annotations
 

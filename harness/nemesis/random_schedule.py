@@ -3,9 +3,18 @@
 Each type of fault has its own pace, and the nemesis performs one operation at a time. `nemesis.worker` executes the
 operations.
 
+A fault is *unproved* if it still has no evidence when it is due to end. Ending it then would make the run inconclusive,
+so it stays active for longer, by at most `MAX_EXTENSION_S` or `MAX_ADAPTIVE_EXTENSION_S`. The clients continue past the
+time limit while a fault is unproved, or while a type of fault has yet to be injected. This *overtime* is recorded as an
+`overtime` operation in the history, and as `overtime_ns` in the schedule.
+
 On real nodes the schedule is *adaptive*, because a busy machine makes every step slower by an unknown factor. Types
 that have not been injected yet go first, and the run continues as long as they make progress. Simulated time does not
 depend on the machine, and a seed must keep giving the same run, so there the limits are fixed.
+
+A fault tests nothing if the cluster is already down. So on real nodes, and in the simulator with `--nemesis all`,
+`run.actors` defers random faults while operations keep failing (`checks.liveness.is_down`). Triggered faults are never
+deferred.
 """
 
 from __future__ import annotations

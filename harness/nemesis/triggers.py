@@ -1,7 +1,11 @@
-"""Schedules the faults that trace events (`events`), log lines (`on=`) or crash points (`at=`) trigger.
+"""Schedule the faults that trace events (`events`), log lines (`on=`) or crash points (`at=`) trigger.
 
-The other faults come from a generator, whose thread may block for seconds while it waits for a leader. A triggered
+All other faults come from a generator, whose thread may block for seconds while it waits for a leader. A triggered
 fault on that thread would miss the events of that election. So each type of triggered fault has a task of its own.
+
+`nemesis.watchers` waits for the triggers. In the simulator, a fault follows its trace event within 2 ms. On real nodes,
+a trace event triggers no fault if it is already more than 100 ms old when splitbrain sees it. Each triggered fault is
+saved in the run's schedule, so that a replay can inject it again.
 """
 
 from __future__ import annotations

@@ -1,8 +1,18 @@
-"""Hide secrets where the logs and errors of a run leave it: in its results, its notices and its exceptions.
+"""Hide secrets in everything that leaves a run: its results, its notices and its exceptions.
 
-Rows, signatures and the reports of campaigns are all made from the results, so they have no secrets either. The raw
-files of the run stay as they are. The run notes where they have secrets, so that `stored_runs.secrets` can hide these
-from whatever quotes the files later.
+This module reaches every string of the results, so a new field needs no care. Rows, signatures and the reports of
+campaigns are all made from the results, so they have no secrets either. The raw files of the run stay as they are. The
+run only notes where they have secrets, so that the secrets can be hidden when the files are quoted later.
+
+Two kinds of new code have to hide secrets themselves:
+
+- Code that shows a part of a run's raw files uses `stored_runs.lines.read_lines` for a log, and
+  `stored_runs.secrets.read_secrets` for anything else.
+- Code that shows the options of a test uses `str(cell)` or `hide_option`.
+
+Hide the secrets in a text before you wrap it, draw it or put it into markup, since a secret that is split or escaped
+may not be recognized. Add each new input or output to tests/harness/run/test_secrets.py, which plants a secret in every
+input and searches every output.
 """
 
 from __future__ import annotations

@@ -1,7 +1,12 @@
-"""Keep the views of the nodes' data live during a run, and account for those that are not.
+"""Keep the views of the nodes' data live during a run, and account for the views that become stale.
 
-A job that finishes before the nodes start works on the plain directory. Every other viewer starts after those jobs,
-once the disk layer covers the data, through a launcher that mounts the layer for it; see `agent.views`.
+A *viewer* is another service that mounts a node's data. The disk layer covers a node's volumes only inside that node's
+containers, so a viewer starts through a launcher that mounts the layer for it (`agent.views`). As in a node,
+set-user-ID programs such as `sudo` then gain no privileges. A job that finishes before the nodes start needs no
+launcher, and works on the plain directory. Every other viewer starts after the jobs, once the layer covers the data.
+
+A viewer keeps running when the node loses power. Its directories stay valid, but its open files do not. The layer
+reports such files, and any writes of the viewer, so that their effects are not held against the system.
 """
 
 from __future__ import annotations

@@ -1,4 +1,13 @@
-"""Packet faults: traffic from a node's peers is delayed, reordered, duplicated, throttled, dropped or replayed."""
+"""Packet faults: traffic from a node's peers is delayed, reordered, duplicated, throttled, dropped or replayed.
+
+A fault that shapes traffic needs two kinds of evidence:
+
+- On every target node, the fault's rule must have matched packets from other nodes. splitbrain's own packets do not
+  count.
+- On at least one target node, the effect itself must be seen, such as a reordered packet.
+
+`agent.network` describes the mechanisms on real nodes.
+"""
 
 from __future__ import annotations
 

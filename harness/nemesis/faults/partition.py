@@ -1,4 +1,16 @@
-"""Partitions: nodes drop the packets of certain peers, as a grudge says, or those of the clients."""
+"""Partitions: nodes drop the packets of certain peers, as a grudge says, or the packets of the clients.
+
+On real nodes, a partition consists of iptables DROP rules. The agents send *probes*, which are small datagrams, to each
+other. A partition between nodes has evidence only if all of the following hold:
+
+1. No probe gets through on any link that the partition cuts.
+2. The packet filter of each affected node has dropped something, even if only a probe.
+3. At least one affected node has dropped a packet of the system under test.
+
+Not every affected node has to drop a packet of the system, because the system leaves many links idle. For example, Raft
+followers do not talk to each other. Cutting only idle links would test nothing, so the nemesis tries to cut links that
+are in use.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,9 @@
 A killed process gets SIGKILL, and is later restarted with its existing data. `restart` does so immediately, so that the
 process returns within the same election. A paused process keeps its memory and sockets, and later continues as if
 nothing had happened. `shutdown` is like `kill`, but begins with SIGTERM.
+
+The evidence of a kill includes that no older process still listens on the node's port, because a remaining listener
+suggests that the fault missed the real server.
 """
 
 from __future__ import annotations

@@ -1,24 +1,35 @@
-"""Decide whether a cluster has recovered. `examine` returns a `Recovery`, which `checks.recovery` turns into a verdict.
+"""The check of whether a cluster has recovered from its faults. Runs and `splitbrain try` both call `examine`.
 
-`_run_stages` has the stages in order. A stage looks at the `Subject`, and returns its `Findings`, unless it only adds
-operations to the history. It assigns to nothing that it is given, and takes its time limits from the clock.
-To add a stage, write such a function in a module of this package, and call it in `_run_stages`.
+An *examination* is one call of `examine`. It runs its *stages* in order: it waits until the nodes are healthy, and then
+audits the cluster, or only requests every key if the test has no audit. If a node exits meanwhile, the stages begin
+again. Each stage returns `Findings`: failures, and what it could not confirm. `examine` adds up the findings, and
+returns a `Recovery`.
+
+The run keeps every `Recovery`, and `checks.recovery` turns them into a verdict without contacting the cluster again.
+That check fails if an examination has a failure that the ledger does not excuse, or if the history shows a stall
+between faults. Wrong answers are not its concern, since the check of the history finds them.
 
     subject      the cluster under examination, and the means to reach it
     clock        all time limits
-    attempts     repeats the stages if a node exits meanwhile; `exits` notices that
+    attempts     repeats the stages if a node exits meanwhile; `exits` notices the exit
     clients      tells when the clients, and not the cluster, may be to blame
-    health       stages: the nodes' `status`, and the adapter's own probe; also whether a crashed cluster forms
+    health       stages: ask for the nodes' `status`, and call the adapter's own probe
     lagging_logs sends updates during a wait for a node's `last`, since the node may catch up only with an update
     keys         the workload's final operations; after the audit, also the wait for a lease to end
-    lasting      the shorter examination of a cluster whose lasting faults are still active
+    unaudited    the stages that stand in for an audit
 
-The `audit` is the stage that follows once the cluster is healthy. It is a list of obligations:
+Two shorter examinations have no stages: `lasting` examines a cluster whose persistent faults are still active, and
+`health` also examines a cluster that must form after a crash in its first start.
+
+The `audit` is the stage that follows once the cluster is healthy. It is a list of *obligations*: things that a
+recovered cluster must do, such as serving every key. The audit tests them with *probes*, which are operations that it
+sends itself. Its findings and its summary derive from the outcomes (`checks.obligations`). It may ask of a single node
+only what the history proves that this node could do before (`checks.proofs`).
 
     survey       finds out before the faults what each node serves
     kinds        obligations: each kind of operation and each size of value succeeds again
     samples      obligations: new keys, and a sample of the old keys, accept updates
-    reads        obligations: some node serves every key, and replicas read all of theirs
+    reads        obligations: some node serves every key, and each replica serves all of its keys
     catch_up     obligations: replicas whose reads may lag show every acknowledged update
     timed_reads  tries `reads` and `catch_up` on a sample of keys, before the reads of all keys can use up the time
     retries      tries obligations until the deadline; `evidence` describes a failure
@@ -28,8 +39,23 @@ The `audit` is the stage that follows once the cluster is healthy. It is a list 
     convergence  the final reads of an eventually consistent system
 
 `failed_faults` has one more obligation, which follows the examination: a custom fault that has failed works again.
+`early_probes` and `early_reads` are the audit of revisions 3 to 5.
 
-`early_probes` and `early_reads` are the audit of early revisions. The stages of `unaudited` stand in for an audit.
+To add an obligation:
+
+1. Subclass `retries.OpenObligation` in a module of this package. Its `try_once` performs one try, `conclude` returns
+   the outcome, and `leave_untried` returns the outcome if the last tries do not take place. Its `is_explained_by` says
+   after which other failures it is given up. The subclass does not deal with retries or the deadline.
+2. Pass it to `meet` in `audit`. If it updates old keys, pass it after the reads through every node, because an update
+   hides damage.
+3. It changes the history of a seed, so add it only under a new behaviour (`definition.revisions`).
+4. Add the defect that it finds, and a correct kind of cluster that it might accuse, to tests/support/shaped_rules.py.
+
+To add a stage, write a function that takes the `Subject` and call it in `_run_stages`. It returns `Findings`, unless it
+only adds operations to the history. It assigns to nothing that it is given, and takes its time limits from the clock.
+
+To examine the cluster at another moment, for example after one more fault, add a step to `FinalPhase`, and list it in
+the closing steps of a `RoundSource`.
 """
 
 from __future__ import annotations

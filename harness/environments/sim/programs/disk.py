@@ -1,9 +1,14 @@
 """The disk of a simulated host: how long syncs take, its faults, and their evidence.
 
-A real directory is mirrored in the disk layer's model of a volatile disk, which knows what a power failure may lose.
+Programs use real files, on a tmpfs if the machine has one. If a run has disk faults, a `DiskMirror` copies every change
+of the data directory to the disk layer's model of a volatile disk, which knows what a power failure may lose. After a
+power failure, the directory is replaced with the files that survive in the model.
 
-The harness hears of each change of a name just before it happens, so the directory differs from the model by at most
+The mirror hears of each change of a name just before it happens, so the directory differs from the model by at most
 one such change. Writes are found by comparing contents, whenever their durability is about to matter.
+
+A simulated power failure must never lose data that a real disk would keep. So if the mirror cannot tell whether a write
+was synced, it treats the write as durable.
 """
 
 from __future__ import annotations

@@ -1,6 +1,12 @@
 """Start a fork server, have it import modules, and fork simulated processes from it.
 
-Servers are kept between the runs of a process, since starting one can take longer than a whole run.
+Importing a large library, such as a web framework, would slow down every start of a node. So a parent process, the
+*fork server*, imports the libraries once. This is called *preloading*, and `launch` chooses the libraries.
+
+A run is refused if the program's module search path leads to another copy of a preloaded library, because the wrong
+code would be tested. To use such a copy, a user puts the absolute path of its directory in `PYTHONPATH`.
+
+Servers are kept between the runs of a process, since starting a server can take longer than a whole run.
 """
 
 from __future__ import annotations

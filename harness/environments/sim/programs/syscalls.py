@@ -1,6 +1,17 @@
-"""The system calls of simulated processes that a seccomp filter reports, and the harness's answers to them.
+"""The system calls of simulated processes that a seccomp filter reports, and splitbrain's answers to them.
 
-Python code uses the virtual kernel, so most of these calls come from C code. The numbers are those of x86-64.
+Python code uses the virtual kernel, but C code bypasses it and makes real system calls. The filter stops the process at
+the following calls, whose numbers in this module are for x86-64:
+
+    getrandom, opening /dev/urandom, reading a clock   answered from the seed and the virtual time
+    fsync, fdatasync, msync, sync                      answered when the simulated disk has finished
+    opening, truncating, renaming or removing a file   noted in the model of unsynced data (`disk`), and then allowed
+    sockets, threads, execve, sleeps, timers, waits    refused
+
+A refused call ends the run instead of raising an exception in the program, because the program could catch the
+exception and then produce a false result.
+
+The filter is not a security boundary. It only keeps well-meant programs from reaching the real world by accident.
 """
 
 from __future__ import annotations
