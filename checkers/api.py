@@ -295,11 +295,11 @@ def _verify_key_independence(result: Result, history: History, model: Model, eng
     by_key = f"{result.verdict} if each key has a state of its own"
     advice = "say per_key=True or per_key=False in Model(...)"
     if Verdict.UNKNOWN in (whole, result.verdict):
-        reason = f"the step reads `operation.key`: {by_key}, and {whole} if all share one; {advice}"
+        reason = f"the step reads `operation.key`: {by_key}, and {whole} if all keys share a state; {advice}"
         return replace(result, verdict=Verdict.UNKNOWN, reason=reason, violation=None, witness=None)
     raise ModelError(
         f"model {model.name}: its step reads `operation.key`, so keys may share a state. This history is {by_key}, and "
-        f"{whole} if all share one; {advice}"
+        f"{whole} if all keys share a state; {advice}"
     )
 
 

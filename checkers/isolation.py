@@ -93,7 +93,9 @@ class Isolation(msgspec.Struct, frozen=True, kw_only=True):
         if self.undecided:
             parts.append(f"undecided: {', '.join(self.undecided)}")
         if others := [anomaly.title for anomaly in self.anomalies if anomaly is not self.violation]:
-            parts.append(f"{'also found' if self.violation else 'stronger ones are ruled out by'} {', '.join(others)}")
+            parts.append(
+                f"{'also found' if self.violation else 'stronger levels are ruled out by'} {', '.join(others)}"
+            )
         return "; ".join(parts)
 
 

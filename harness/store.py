@@ -200,7 +200,7 @@ def create_run_directory(
 ) -> RunDirectory:
     """Create an empty run directory, and point the `current` link at it. Raises `UsageError` if it cannot be made."""
     if (store / name).is_symlink():
-        raise UsageError(f"{store / name}: a symbolic link; remove it, since nothing is written through one")
+        raise UsageError(f"{store / name}: a symbolic link; remove it, since splitbrain never writes through a link")
     try:
         path = _make_unique_directory(store.resolve() / name, stamp(now))
     except OSError as error:

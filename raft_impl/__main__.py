@@ -76,7 +76,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--listen", required=True, type=_address, metavar="HOST:PORT", help="where peers and clients connect")
     add("--peer", action="append", default=[], type=_peer, metavar="ID=HOST:PORT", help="another node")
     add("--data", required=True, type=Path, metavar="DIR", help="log and snapshots; created if absent")
-    add("--join", action="store_true", help="join the cluster of the peers instead of founding one with them")
+    add("--join", action="store_true", help="join the cluster of the peers instead of founding a new cluster with them")
     add("--cluster", metavar="NAME", help="the cluster's name, equal on all nodes; default: the names of its founders")
     add(
         "--reads",

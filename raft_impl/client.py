@@ -22,7 +22,7 @@ PAUSE_S = 0.05
 
 
 class OperationError(Exception):
-    """An operation did not succeed. `code` is one of the error codes in docs/raft.md.
+    """An operation did not succeed. `code` is one of the error codes in raft_impl/README.md.
 
     `reply` is the node's reply, or None if there was none.
     """
@@ -119,7 +119,7 @@ class Client:
         return msgspec.convert(reply.value, list[tuple[object, int]])
 
     async def change_members(self, members: Mapping[str, str]) -> list[str]:
-        """Change the cluster to exactly these members, then return them (docs/raft.md, "Membership").
+        """Change the cluster to exactly these members, then return them (raft_impl/README.md, "Membership").
 
         `members` maps each member's name to its HOST:PORT, which may be empty for the cluster's original members.
         """

@@ -235,7 +235,7 @@ class OldEntryStopsCommit(RaftCore):
         return self.log.term_at(self.commit + 1) == self.term
 
 
-@mutant("R13", "the entries that replace conflicting ones are not saved", "log matching, state machine safety")
+@mutant("R13", "the entries that replace conflicting entries are not saved", "log matching, state machine safety")
 class ReplacementNotSaved(Wal):
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
         super().append(hard_state, [entry for entry in entries if entry.index > self._last[0]])
@@ -262,7 +262,7 @@ class AppendNotSynced(RaftCore):
             super()._promise(peer, message)
 
 
-@mutant("D2", "a repeated request is acknowledged before the first one is durable", "leader completeness")
+@mutant("D2", "a repeated request is acknowledged before the first request is durable", "leader completeness")
 class RetransmissionNotSynced(RaftCore):
     def _promise(self, peer: str, message: Message) -> None:
         if isinstance(message, AppendReply) and not self.log.has_unsaved:
@@ -283,7 +283,7 @@ class DirectoryNotSynced(Wal):
         """The segment may be durable, but not its name."""
 
 
-@mutant("D5", "an interrupted write is left in the log, and later ones follow it", "durability")
+@mutant("D5", "an interrupted write is left in the log, and later writes follow it", "durability")
 class TornTailKept(Wal):
     def _cut(self, name: str, size: int) -> None:
         """The next record is appended after the damaged one, where nobody will read it."""

@@ -74,7 +74,7 @@ class OldSnapshotInstalled(RaftCore):
         return False
 
 
-@mutant("S5", "a snapshot is labelled with the entry before its last one", "state machine safety")
+@mutant("S5", "a snapshot is labelled with the entry before its last entry", "state machine safety")
 class SnapshotMislabelled(Register):
     def snapshot(self) -> tuple[int, State]:
         index, state = super().snapshot()
@@ -215,7 +215,7 @@ class ChangeBeforeOwnTerm(RaftCore):
         return self.configurations.latest_index <= self.commit
 
 
-@mutant("G2", "a configuration is proposed before the last one is committed", "election safety")
+@mutant("G2", "a configuration is proposed before the previous configuration is committed", "election safety")
 class ChangesOverlap(RaftCore):
     def _may_change(self) -> bool:
         return self._may_read()
@@ -245,7 +245,7 @@ class LearnersVote(RaftCore):
 # Time
 
 
-@mutant("T1", "of two writes to a key, the one with the later clock reading wins", "state machine safety")
+@mutant("T1", "of two writes to a key, the write with the later clock reading wins", "state machine safety")
 class LastTimestampWins(Register):
     """A mutant whose store stamps each write with the node's clock, and keeps the newest by that stamp.
 

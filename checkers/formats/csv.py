@@ -84,7 +84,7 @@ def parse_events(
     names = [name or f"column {number}" for number, name in enumerate(header, 1)]
     if len(set(names)) < len(names):
         [(repeated, _)] = Counter(names).most_common(1)
-        raise HistoryError(f"{fields.source}: two columns are called {repeated!r}; rename one")
+        raise HistoryError(f"{fields.source}: two columns are called {repeated!r}; rename either column")
     keys = fields.overrides.get("key", "").split(",")
     parsers = [_parse_key if name in keys or matches_name(name, "key") else _parse_cell for name in names]
     for line, cells in rows:

@@ -101,7 +101,7 @@ def _find_time_problem(recording: Recording, pairs: Pairs) -> str:
         for number in _event_numbers(pairs):
             if time[number] == MISSING:
                 where = f"{recording.source}:{line[number]}"
-                return f"{where}: no time; to be ordered by time, each call and return needs one"
+                return f"{where}: no time; to be ordered by time, each call and return needs a time"
     for call, end in _completed_pairs(recording, pairs):
         if time[end] < time[call]:
             advice = "use one clock for both times, or --field end=NAME if another field has the end"

@@ -164,7 +164,8 @@ class ModelCheck(Struct, frozen=True):
         if by_time.result.verdict in (verdict, Verdict.UNKNOWN):
             return outcome if by_time.result.verdict is verdict else by_time
         raise ModelError(
-            f"{loaded.history.source}: {verdict} in the order of lines, but {by_time.result.verdict} in that of times; "
+            f"{loaded.history.source}: {verdict} in the order of lines, but {by_time.result.verdict} "
+            "in the order of times; "
             "use --order file if lines were written as things happened, or --order time if all times share one clock"
         )
 

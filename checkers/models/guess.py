@@ -27,7 +27,7 @@ from splitbrain.checkers.models.schema import NULL, type_of
 from splitbrain.checkers.models.transactions import LIST_APPEND, has_appends
 
 Operations = Sequence[Operation]
-MODEL_HINT = "name one with --model"
+MODEL_HINT = "name a model with --model"
 MAX_NAMES_SHOWN = 8
 TRANSACTION_SAMPLE_SIZE = 10_000  # how many operations are searched for an appending transaction
 SAMPLE_SIZE = 200  # how many operations are inspected to see where versions start and what reads return

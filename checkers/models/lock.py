@@ -96,7 +96,7 @@ def _reentrant_step(state: State, operation: Operation) -> State | Illegal:
 def owner_of(operation: Operation) -> State:
     """Return the owner that a lock operation names in its argument. Raises ModelError if it names none."""
     if operation.value is None:
-        advice = "if no operation names one, use the model `mutex`, or `reentrant-lock` for nested acquisitions"
+        advice = "if no operation names an owner, use the model `mutex`, or `reentrant-lock` for nested acquisitions"
         raise ModelError(f"the value must name the owner; {advice}")
     owner: State = operation.value
     return owner

@@ -25,7 +25,7 @@ from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.properties import FINAL_READ, EventualModel
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
 
-UNMARKED_ADVICE = f"record final reads as {FINAL_READ}, or let every process end with one"
+UNMARKED_ADVICE = f"record final reads as {FINAL_READ}, or let every process end with a read"
 _RESURRECTIONS = (AnomalyName.RESURRECTED_VALUE, AnomalyName.RESURRECTED_ELEMENT)
 
 

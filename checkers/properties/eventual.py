@@ -98,7 +98,7 @@ def _check_removed_element(
     if dissent := subject.find_dissent(has_element, indeterminate):
         read, other = dissent
         lacking, holder = sorted(dissent, key=has_element)
-        contrast = f"but that of process {lacking.process} lacks it"
+        contrast = f"but the final read of process {lacking.process} lacks it"
         sentence = f"the final read of process {holder.process} has {name}, {contrast}: diverged replicas"
         yield Contradiction(read.key, AnomalyName.DIVERGED_REPLICAS, sentence, read, [*updates, other])
 
@@ -174,7 +174,7 @@ def _make_counter_check(subject: Replicated) -> _CheckRead:
             raise ModelError(f"{history.where(read)}: read returned {format_value(total)}; expected an integer")
         if total in (low, high) or (low < total < high and is_sum(total - low)):
             return None
-        rest = ", and no choice of the indeterminate ones makes up the difference" if amounts else ""
+        rest = ", and no choice of the indeterminate additions makes up the difference" if amounts else ""
         sentence = f"the final read of process {read.process} is {total}, but acknowledged additions give {definite}"
         return Contradiction(read.key, AnomalyName.WRONG_TOTAL, sentence + rest, read, possible)
 

@@ -1,7 +1,7 @@
 """Read the traces of Raft nodes, and merge them into one sequence of records (trace events).
 
 This module tolerates lines torn by a kill and detects corruption, but does not interpret records. The format is
-described in docs/raft-traces.md.
+described in examples/raft_traces/README.md.
 """
 
 from bisect import bisect_right

@@ -67,7 +67,7 @@ def _heal_run(log: AbandonedLog | UnreadableLog, say: Say) -> bool:
         undone = [_describe_fault(entry) for entry in log.active_faults]
         lines = [*undone, *lines] or ["nothing was left"]
     for line in lines:
-        say(f"{log.run.environment} run {log.run.directory}, whose harness died: {line}")
+        say(f"{log.run.environment} run {log.run.directory}, whose splitbrain process died: {line}")
     return complete
 
 
@@ -102,5 +102,5 @@ def _reclaim_resources(log: AbandonedLog, say: Say) -> None:
         stopped = [node for entry in shutdowns for node in ShutdownFault.decode_injection(entry.resolved).nodes]
         _run_coroutine(environment.reclaim({**run.machines, "stopped": stopped}, say))
     except msgspec.ValidationError as error:
-        version = "its undo log was written by another version of splitbrain: use that one"
+        version = "its undo log was written by another version of splitbrain: use that version"
         raise EnvironmentFailure(f"{version} ({error})") from error

@@ -302,7 +302,7 @@ def _read_log(path: Path) -> list[AbandonedLog | UnreadableLog]:
         except BadRecord:  # the torn last line of a killed writer, whose action had not begun
             break
     if not lines or not isinstance(lines[0], RunEntry):
-        return [UnreadableLog(path, "written by another version of splitbrain: use that one")]
+        return [UnreadableLog(path, "written by another version of splitbrain: use that version")]
     undone = {line.number for line in lines if isinstance(line, UndoneEntry)}
     entries = tuple(line for line in lines if isinstance(line, FaultEntry) and line.number not in undone)
     return [AbandonedLog(path, lines[0], entries)]

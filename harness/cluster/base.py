@@ -338,7 +338,7 @@ def _find_lagging_nodes(statuses: Mapping[Node, NodeStatus], target_by_term: dic
     if not behind:
         return None
     return Problem(
-        f"the leader's log had {last} entries, but that of {', '.join(behind)}",
+        f"the leader's log had {last} entries, but the log of {', '.join(behind)}",
         rule="a follower did not catch up",
         legacy_rule=f"the leader's log had entries but that of{' ends at' * len(behind)}",
     )

@@ -174,4 +174,6 @@ class DamagedNodes:
             self._leaves_majority(self.absent) and self._system.has_failover_with(self._system.tuning)
         ):
             return None
-        return f"{', '.join(self.absent)} may refuse to work after a loss of data, and the others cannot serve alone"
+        return (
+            f"{', '.join(self.absent)} may refuse to work after a loss of data, and the other nodes cannot serve alone"
+        )

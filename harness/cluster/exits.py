@@ -60,7 +60,7 @@ class Exit(msgspec.Struct, frozen=True):
         ending = self.ending
         when = f"at about {self.latest_ns / 1e9:.1f} s"
         if ending.signal is not None:
-            return f"{self.node} was ended by {ending.signal} {when}, which the harness did not send"
+            return f"{self.node} was ended by {ending.signal} {when}, which splitbrain did not send"
         why = _EXTERNAL_EXIT_CAUSES.get(ending.code, "although no fault explains that")
         output = f": {short(self.cause, 500)}" if self.cause else f"; see {self.node}/node.log"
         return f"{self.node} exited with status {ending.code} {when}, {why}{output}"

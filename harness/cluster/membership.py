@@ -262,7 +262,7 @@ class SingleMembers(Members):
 
     def find_obstacle(self) -> str | None:
         if self._has_late_call:
-            return "a call of `add_member` or `remove_member` never returned, and may have undone a later one"
+            return "a call of `add_member` or `remove_member` never returned, and may have undone a later call"
         if not self.is_complete and (self.call_error or not self._has_added):
             return f"the adapter could not change the members: {self.find_unfinished_change()}"
         return None

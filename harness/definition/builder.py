@@ -174,7 +174,7 @@ def select_workload(system: type[System], named: str | None, offered: Collection
     if possible is None and not (is_declared or is_emulated):
         wanted = named or system.workloads[0]
         needs = f"the workload {short(wanted)} needs {', '.join(WORKLOADS.find(wanted).calls)}"
-        hint = "`splitbrain workloads` lists the others"
+        hint = "`splitbrain workloads` lists the other workloads"
         raise UsageError(f"the client offers {short(', '.join(sorted(offered)) or 'nothing')}, but {needs}; {hint}")
     return possible or names[0]
 

@@ -42,7 +42,7 @@ PROFILES: Final = {
     ELECTIONS: "leaders are cut off or stopped until another node leads",
     REJOIN: "crashes at file operations of a node that rejoins",
     MAJORITY: "crashes at file operations during a change of majority",
-    NESTED: "one node is held while another crashes",
+    NESTED: "one node is paused or cut off while another crashes",
     ACTIONS: "operators' actions under hard conditions, and crashes during them",
     LOAD: "no faults and a heavy load",
     MIX: "random faults of all kinds",

@@ -67,7 +67,7 @@ def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None
     for path in sorted(Path(parent or _parent_directory()).glob(f"{prefix}*")):
         try:
             if _remove_if_abandoned(path):
-                say(f"removed {path}, left by a harness that died")
+                say(f"removed {path}, left by a splitbrain process that died")
         except OSError as error:
             if os.path.lexists(path):  # or another process has just removed it
                 say(f"not cleaned up: {path}: {error}")

@@ -152,7 +152,9 @@ def find_schedule_problems(schedule: Sequence[FaultWindow], custom: Collection[s
     for fault, windows in groupby(sorted(schedule, key=lambda window: window.fault), lambda window: window.fault):
         for earlier, later in pairwise(sorted(windows, key=lambda window: window.begin_ns)):
             if later.begin_ns < _end_ns(earlier):
-                problems.append(f"schedule: {short(fault)} at {later.begin_ns / 1e9:g} s: overlaps the one before it")
+                problems.append(
+                    f"schedule: {short(fault)} at {later.begin_ns / 1e9:g} s: overlaps the previous fault of its type"
+                )
     return problems
 
 

@@ -195,7 +195,7 @@ def _find_duplicates(specs: Sequence[NemesisSpec]) -> list[str]:
         if one.name != other.name:
             continue
         if any(spec.lasting or has_trigger(fault_type(spec.name), spec.given) for spec in (one, other)):
-            problems[one.name] = f"duplicate fault; one that is {_LASTING} or triggered cannot alternate with another"
+            problems[one.name] = f"duplicate fault; a {_LASTING} or triggered fault must be the only fault of its type"
         elif one.given == other.given:
             problems[one.name] = "duplicate fault"
     return [f"--nemesis {name}: {problem}" for name, problem in problems.items()]

@@ -468,7 +468,7 @@ class ScenarioPlayer:
         self._begun = _require_begun(name, outcome)
         self._played.point = self._begun.point or self._played.point
         if trigger is not None and trigger.point is not None and self._played.point != trigger.point:
-            raise _StepFailedError(f"{name} came too late: {trigger.node} was no longer held at its point")
+            raise _StepFailedError(f"{name} came too late: {trigger.node} was no longer waiting at its point")
         hit = fault.fault.decode_injection(self._begun.resolved or {}).main_targets
         self._roles[PREVIOUS] = self._find_nodes(roles) if roles else hit
 

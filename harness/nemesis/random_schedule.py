@@ -13,8 +13,8 @@ that have not been injected yet go first, and the run continues as long as they 
 depend on the machine, and a seed must keep giving the same run, so there the limits are fixed.
 
 A fault tests nothing if the cluster is already down. So on real nodes, and in the simulator with `--nemesis all`,
-`run.actors` defers random faults while operations keep failing (`checks.liveness.is_down`). Triggered faults are never
-deferred.
+`run.actors` defers random faults once operations have been failing for 1.5 s (`checks.liveness.is_down`). Triggered
+faults are never deferred.
 """
 
 from __future__ import annotations

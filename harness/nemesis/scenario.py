@@ -9,7 +9,8 @@
     start disk:lose on source
 
 A scenario is a schedule that does not depend on one run's timing or on its leader. Each delay counts from the end of
-the previous step, and faults are aimed at roles, which are assigned to nodes when a round begins.
+the previous step, and faults are aimed at names such as `leader` or `follower1`, which are assigned to nodes when a
+round begins. The code calls such a name a *role*.
 """
 
 from __future__ import annotations
@@ -51,9 +52,9 @@ _UNUSED_INTERVAL_S = 10.0
 """A spec must have an interval, even though the steps decide when its fault begins."""
 
 _FORMS = (
-    "`wait 2s`, `start FAULT [on ROLE] [in the background]`, `[begin to] stop FAULT`, "
+    "`wait 2s`, `start FAULT [on NODES] [in the background]`, `[begin to] stop FAULT`, "
     "`end workload [after a delete]`, `next round`, or `wait up to 10s for` followed by "
-    "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/ [in context /PATTERN/]`, `ROLE to be ready`, "
+    "`NODES to log /PATTERN/`, `NODES to reach /PATTERN/ [in context /PATTERN/]`, `NODES to be ready`, "
     "`a new leader`, `an update` or `the first update`"
 )
 
@@ -434,7 +435,7 @@ def _require_valid_order(earlier: Sequence[Step], step: Step) -> None:
     if isinstance(step, WaitForLeader) and not has_started:
         raise ValueError("no fault has hit the leader; start one first")
     if SOURCE in roles and not any(isinstance(other, WaitForLog | WaitForPoint | WaitForLeader) for other in earlier):
-        raise ValueError(f"`{SOURCE}` means the node that ended a wait, but no earlier step waits for one")
+        raise ValueError(f"`{SOURCE}` means the node that ended a wait, but no earlier step waits for a node")
     if isinstance(step, WaitForUpdate | EndWorkload) and any(isinstance(other, EndWorkload) for other in earlier):
         raise ValueError("an earlier step has ended the workload for this round")
     if find_first_start(earlier) and (
@@ -492,4 +493,4 @@ def find_role_problems(
         elif unknown:
             cause = f"{no_leader}, so " if not has_leader and unknown[0].startswith(("leader", "follower")) else ""
             choices = short(", ".join(known), 300)
-            yield f"{_locate(scenario, index)}: unknown role {short(unknown[0])}; {cause}choose from {choices}"
+            yield f"{_locate(scenario, index)}: unknown node {short(unknown[0])}; {cause}choose from {choices}"

@@ -5,7 +5,7 @@ fault on that thread would miss the events of that election. So each type of tri
 
 `nemesis.watchers` waits for the triggers. In the simulator, a fault follows its trace event within 2 ms. On real nodes,
 a trace event triggers no fault if it is already more than 100 ms old when splitbrain sees it. Each triggered fault is
-saved in the run's schedule, so that a replay can inject it again.
+saved in the run's schedule, and a replay injects it at the recorded time, or at the recorded crash point.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ _MIN_CONTEXT_WAIT_S = 30.0
 _OVERTIME_PAUSE_S = 1.0
 """Faults that are overdue would follow each other at once. Clients get this long in between."""
 
-_NOT_INJECTED = "a node was held, but the fault was skipped or came too late"
+_NOT_INJECTED = "a node waited at the point, but the fault was skipped or came too late"
 
 _MIN_DURATION_S = {"cut": 0.3, "pause": 0.2}
 _RETRY_S = 0.1

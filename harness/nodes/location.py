@@ -29,7 +29,7 @@ NodeControl = Callable[..., Any]
 SERVICE_PORT: Final = 7000
 """The port of a node's service if its system does not choose another.
 
-It never changes, so that a firewall between machines can be opened for it once (docs/ssh.md).
+It never changes, so that a firewall between machines can be opened for it once (docs/environments.md).
 """
 
 SHUTDOWN_TIMEOUT_S: Final = 10.0

@@ -36,7 +36,7 @@ class Tally(msgspec.Struct, frozen=True):
     """How many conclusive replays failed with the signature `failure`, and the resulting failure rate.
 
     `other` counts replays that failed differently. If `failure` is None, every failure matches. `low` and `high` bound
-    the exact 95 % confidence interval (Clopper and Pearson, 1934). Inconclusive replays are counted only in `unknown`.
+    the exact 95 % confidence interval (Clopper and Pearson, 1934). Unknown replays are counted only in `unknown`.
     """
 
     failure: Signature | None
@@ -49,10 +49,10 @@ class Tally(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         if not self.conclusive:
-            return f"inconclusive: none of {self.unknown} replays reached a verdict"
+            return f"unknown: none of {self.unknown} replays reached a verdict"
         how = f" as recorded ({self.failure})" if self.failure else ""
         others = f", {self.other} differently" if self.other else ""
-        unknown = f"; {self.unknown} more were inconclusive" if self.unknown else ""
+        unknown = f"; {self.unknown} more were unknown" if self.unknown else ""
         rate = f"the failure rate is {self.low:.1%} to {self.high:.1%} with 95 % confidence"
         return f"{self.failed} of {self.conclusive} replays failed{how}{others}{unknown}: {rate}"
 

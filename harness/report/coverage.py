@@ -48,7 +48,7 @@ def describe_conditions(pairs: Sequence[PairRow]) -> list[Fact]:
         return []
     played = sum(row.episodes > 0 for row in pairs)
     left = sum(row.is_left for row in pairs)
-    return [("conditions", f"{len(pairs)} pairs of an action and a condition, {played} played, {left} left")]
+    return [("conditions", f"{len(pairs)} combinations of an action and a condition, {played} played, {left} left")]
 
 
 def describe_delays(rounds: Sequence[Round]) -> list[Fact]:

@@ -285,7 +285,7 @@ def _render_counts(results: Results) -> list[str]:
     operations = results.operations
     faults = _count_faults(omit_closing(results.faults)) or "none"
     if closing := _count_faults(row for row in results.faults if row.reads_copies):
-        faults += f"; then {closing} to look at every copy"
+        faults += f"; then {closing} to read every node's copy"
     skipped: dict[tuple[str, str], list[str]] = {}  # the kinds of one fault share a line if they share the reason
     for name, reason in results.skipped.items():
         skipped.setdefault((name.partition(":")[0], reason), []).append(name)

@@ -66,7 +66,7 @@ def choose(name: str) -> tuple[str, str]:
     for environment in map(ENVIRONMENTS.__getitem__, _AUTO_CANDIDATES):
         reason = why_unavailable(environment)
         if reason is None:
-            return environment.name, "; ".join(rejections) or "the most realistic one"
+            return environment.name, "; ".join(rejections) or "the most realistic environment"
         rejections.append(f"no {environment.name}: {reason}")
     raise AssertionError("the simulator needs nothing")
 

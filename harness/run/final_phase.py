@@ -242,7 +242,7 @@ class FinalPhase:
         recoveries = self._observations.recoveries
         findings = copies.summarize() + Findings(end_ns=self._environment.now_ns())
         if findings.failures:
-            self.note_untried("the look at every copy ended at its first failure")
+            self.note_untried("reading every node's copy ended at the first failure")
         recovery = Recovery(findings=findings, round_number=self._session.keys.round_number, follows_rounds=True)
         if has_failed:
             recoveries.insert(-1, recovery)  # the results describe the last examination, which has failed
@@ -302,7 +302,7 @@ class FinalPhase:
         """Return whether a violation ends the look at every copy, and record that."""
         stops = aftermath.stops_at_violation(self._session, _MAX_CHECKED_EVENTS)
         if stops:
-            self.note_untried("the look at every copy ended at the violation")
+            self.note_untried("reading every node's copy ended at the violation")
         return stops
 
     async def examine_after_late_exits(self) -> None:

@@ -131,7 +131,7 @@ def _warn_about_test(test: Test, system: System, warnings: Warnings) -> None:
         warnings.add("workload", f"--fail-fast can see only crashes, because {cause}", "set it, or omit --fail-fast")
     if test.has_rounds and not workload.is_repeatable:
         cause = "it does not set `is_repeatable`"
-        message = f"the workload {workload.name} cannot run in rounds, because {cause}: running one"
+        message = f"the workload {workload.name} cannot run in rounds, because {cause}; the run has only one round"
         warnings.add("workload", message, "set it if the workload can begin again on new keys")
 
     if test.client_command is not None:

@@ -73,7 +73,7 @@ async def describe_external_kills(cluster: Cluster) -> str | None:
     description = ", ".join(f"{node} was ended by {name}" for node, name in signals.items())
     causes = ["perhaps the machine ran out of memory"] if "SIGKILL" in signals.values() else []
     hint = "; ".join([*causes, "a custom fault should use node.stop() or node.kill(), or set `may_crash`"])
-    return f"{description}, which the harness did not send: {hint}"
+    return f"{description}, which splitbrain did not send: {hint}"
 
 
 def start_recording(cluster: Cluster, run: Path) -> None:

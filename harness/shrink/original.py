@@ -73,7 +73,7 @@ def read_failure(path: Path, check: str | None = None, same_shape: bool = False,
     if not matches:
         subject = "nothing" if check is None else f"no check named {short(check)}"
         raise UsageError(
-            f"{path}: {subject} failed in this run; `splitbrain runs --verdict invalid` lists those to shrink"
+            f"{path}: {subject} failed in this run; `splitbrain runs --verdict invalid` lists the runs to shrink"
         )
     follows_point = any(AT in window.asked for window in artefact.schedule)
     alike_rules = _list_alike_rules(matches[0], candidates) if follows_point and not same_shape else ()

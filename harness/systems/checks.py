@@ -184,7 +184,7 @@ def validate_log_patterns(system: str, patterns: object, logs: Sequence[str]) ->
     if isinstance(patterns, str) or not isinstance(patterns, Collection):
         raise UsageError(f'{where} must be a list such as ["panic"], not {short(repr(patterns))}')
     if patterns and len({PurePosixPath(log).name for log in logs}) < len(set(logs)):
-        raise UsageError(f"--system {system}: two of its `logs` have the same file name; rename one")
+        raise UsageError(f"--system {system}: two of its `logs` have the same file name; rename either file")
     for pattern in patterns:
         if not isinstance(pattern, str):
             raise UsageError(f"{where}: {short(repr(pattern))} must be a string; write flags inline, as in (?i)panic")

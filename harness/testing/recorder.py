@@ -120,7 +120,7 @@ class Recorder:
     def begin(self, f: str, value: object, key: Key) -> Event:
         """Record an invocation on a free process, and return it. Raises RuntimeError in a forked child."""
         if os.getpid() != self._pid:
-            raise RuntimeError("a Recorder records one process: make all calls from the one that created it")
+            raise RuntimeError("a Recorder records one process: make all calls from the process that created it")
         with self._lock:
             process = self._acquire_process()
             _last_process.set(process)

@@ -49,7 +49,7 @@ def build_point_entries(results: SavedResults) -> Iterator[TimelineEntry]:
     """Yield an entry for each fault that was injected while a node was held at a crash point."""
     for row in results.fault_rows:
         if point := row.point:
-            text = short(f"{point.node} is held at `{point.name}`, on {point.path}")
+            text = short(f"{point.node} waits at `{point.name}`, on {point.path}")
             yield TimelineEntry(to_seconds(point.time_ns), "point", text, node=point.node)
 
 

@@ -175,7 +175,7 @@ def _run(job: mailbox.Job) -> NoReturn:
     except EnvironmentFailure as failure:
         _send("failed", str(failure))
     except BaseException:  # noqa: BLE001 - the host reports it
-        _send("failed", f"the harness crashed in the guest: {traceback.format_exc(-1)}")
+        _send("failed", f"splitbrain crashed in the guest: {traceback.format_exc(-1)}")
     finally:
         os._exit(0)
 

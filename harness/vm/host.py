@@ -98,7 +98,7 @@ VM: Wrapper = VirtualMachine()
 def _decode_results(encoded: bytes, directory: RunDirectory) -> Results:
     """Return the guest's results, with the run's directory on this machine in place of that in the guest."""
     if not encoded:
-        raise EnvironmentFailure("the harness in the guest ended without results")
+        raise EnvironmentFailure("splitbrain ended in the guest without results")
     escaped_path = msgspec.json.encode(str(directory.path))[1:-1]  # without the quotes
     return untrusted.decode(directory.results, encoded.replace(mailbox.RUN.encode(), escaped_path), Results)
 

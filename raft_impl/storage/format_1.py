@@ -96,7 +96,7 @@ def _convert(
     if end < max(1, len(data)) and not is_last:
         raise CorruptLogError(f"{name} at byte {end}: a bad record, although a later segment exists")
     if _holds_record(data, end + 1):
-        raise CorruptLogError(f"{name} at byte {end}: a bad record, although a whole one follows")
+        raise CorruptLogError(f"{name} at byte {end}: a bad record, although a whole record follows")
     return header + data[begin:end], last
 
 

@@ -119,7 +119,7 @@ def test_heal_cleans_up_after_a_killed_harness(environment: str, step: str, tmp_
 
     first = splitbrain("heal", state=tmp_path / "state")
     assert first.returncode == 0, first
-    head = f"{environment} run {(tmp_path / 'store' / 'current').resolve()}, whose harness died:"
+    head = f"{environment} run {(tmp_path / 'store' / 'current').resolve()}, whose splitbrain process died:"
     said = [line.removeprefix(head).strip() for line in first.stdout.splitlines() if line.startswith(head)]
     fault = FAULT_AT[step].partition(":")[0]
     undone = [line for line in said if line.startswith(f"undone: {fault}, ")]

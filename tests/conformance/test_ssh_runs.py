@@ -184,7 +184,7 @@ def test_a_dead_machine_ends_the_run_and_heal_cleans_it_later(machines: Machines
 
     healed = splitbrain("heal")
     assert healed.returncode == 0, healed
-    assert re.search(r"ssh run .*, whose harness died: n2: removed /var/tmp/splitbrain-", healed.stdout)
+    assert re.search(r"ssh run .*, whose splitbrain process died: n2: removed /var/tmp/splitbrain-", healed.stdout)
     assert splitbrain("heal").stdout == "nothing to heal\n"
     assert undo_logs() == []
 
@@ -257,7 +257,7 @@ def test_an_unknown_host_key_is_reported_with_the_options(machines: Machines, st
 def test_a_refused_key_is_reported_with_the_option(machines: Machines, store: Path, tmp_path: Path) -> None:
     generate_key(tmp_path / "stranger")
     said = refusal(machines, store, "--identity", str(tmp_path / "stranger"))
-    assert re.search(r"root@.* accepts none of our keys .*: choose one with --identity FILE", said)
+    assert re.search(r"root@.* accepts none of our keys .*: choose a key with --identity FILE", said)
 
 
 @pytest.mark.usefixtures("untouched")

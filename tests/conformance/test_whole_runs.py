@@ -148,6 +148,6 @@ def test_a_killed_run_leaves_a_readable_directory_and_the_next_run_cleans_up(env
         with started(command(environment, tmp_path, 1, nemesis="none")) as following:
             _, notices = following.communicate(timeout=DEADLINE_S)
         assert following.returncode == 0, notices
-        assert f"docker run {run}, whose harness died: undone: partition, " in notices
+        assert f"docker run {run}, whose splitbrain process died: undone: partition, " in notices
         assert "(3 containers, 1 network" in notices
         assert things_of(harness) == []

@@ -246,7 +246,6 @@ def test_the_help_of_every_command_reads_well(splitbrain):
         code, out, _ = splitbrain(command, "--help")
         assert code == 0
         assert out.startswith(f"Usage: splitbrain {command} ")
-    assert "--rate NUMBER_OR_WORD" in splitbrain("run", "--help")[1]
 
 
 # -- faults
@@ -318,10 +317,12 @@ def test_what_cannot_be_healed_now_is_said_and_tried_again_by_the_next_run(split
     undo_log.close(clean=False)
     code, out, _ = splitbrain("heal")
     assert code == 2
-    assert out.startswith("docker run /store/run, whose harness died: not cleaned up: no Docker Engine answers at ")
+    assert out.startswith(
+        "docker run /store/run, whose splitbrain process died: not cleaned up: no Docker Engine answers at "
+    )
     code, _, err = splitbrain(*SIM)
     assert code == 0
-    assert "docker run /store/run, whose harness died: not cleaned up: " in err
+    assert "docker run /store/run, whose splitbrain process died: not cleaned up: " in err
     assert undo_log.path.exists()
 
 

@@ -132,7 +132,7 @@ def test_damage_is_refused_and_nothing_is_changed():
     first, second, third = old_segments()
     damaged = {
         "wal-00000001.log at byte 0: a bad record, although a later segment exists": [first, b"?" + second[1:], third],
-        "wal-00000002.log at byte 0: a bad record, although a whole one follows": [first, second, b"?" + third[1:]],
+        "wal-00000002.log at byte 0: a bad record, although a whole record follows": [first, second, b"?" + third[1:]],
     }
     for words, segments in damaged.items():
         files = old_files(segments)

@@ -64,7 +64,9 @@ def _decide_from_evidence(evidence: dict[KeyEvidence, tuple[int, Event]], source
         return False
     if KeyEvidence.UNKEYED in evidence:
         line, event = evidence[KeyEvidence.UNKEYED]
-        raise HistoryError(f"{source}:{line}: {_describe_event(event)} has no key, but others seem to; {KEYED_HINT}")
+        raise HistoryError(
+            f"{source}:{line}: {_describe_event(event)} has no key, but other events seem to have keys; {KEYED_HINT}"
+        )
     if KeyEvidence.UNEXPECTED_ARGUMENT not in evidence and (
         KeyEvidence.KEYED in evidence or KeyEvidence.LIKELY_KEYED in evidence
     ):
@@ -136,7 +138,7 @@ def _require_no_key(line: int, call: Event, source: str) -> None:
     is_plain_pair = type(value) is list and len(value) == 2 and type(value[1]) is int  # as in most cas
     if not is_plain_pair and _classify_invocation(call) is KeyEvidence.KEYED:
         raise HistoryError(
-            f"{source}:{line}: {_describe_event(call)} seems to have a key, unlike those before; {KEYED_HINT}"
+            f"{source}:{line}: {_describe_event(call)} seems to have a key, unlike the earlier events; {KEYED_HINT}"
         )
 
 
@@ -154,14 +156,15 @@ def _extract_keys(events: NumberedEvents, source: str, is_forced: bool) -> Numbe
                 keys[event.process] = pair[0]
             if not is_forced and _classify_invocation(event) in (KeyEvidence.UNKEYED, KeyEvidence.UNEXPECTED_ARGUMENT):
                 raise HistoryError(
-                    f"{source}:{line}: {_describe_event(event)}, unlike those before, may be one value; {KEYED_HINT}"
+                    f"{source}:{line}: {_describe_event(event)} may be a single value, unlike the earlier events; "
+                    f"{KEYED_HINT}"
                 )
         elif pair is None and event.type != "ok" and event.process in keys:
             pair = keys[event.process], event.value  # only the error was recorded
         if pair is None:
             where = f"{source}:{line}: value {format_value(event.value)}"
             advice = "correct it, or use --keyed no if the values have no keys"
-            raise HistoryError(f"{where} is not a [key value], unlike those of other events; {advice}")
+            raise HistoryError(f"{where} is not a [key value], unlike the values of other events; {advice}")
         yield line, replace(event, key=pair[0], value=pair[1])
 
 

@@ -121,7 +121,7 @@ class OperationParser:
         if trailing.startswith("\t"):  # the value ended in a later line, before the error
             fields[1:] = [trailing[1:]]
         elif trailing.strip():
-            raise EdnError(f"{format_excerpt(fields[0])} has several values; an operation has one")
+            raise EdnError(f"{format_excerpt(fields[0])} has several values; an operation has only one value")
         return self._parse_name(f), value, "\t".join(fields[1:]) if len(fields) > 1 else None
 
     def _parse_space_separated(self, rest: str, kind: str) -> OperationFields:
@@ -131,7 +131,7 @@ class OperationParser:
             raise EdnError(NO_VALUE)
         value, trailing = self._parse_form(text)
         if trailing.strip() and kind in ("invoke", "ok"):
-            raise EdnError(f"{format_excerpt(text.strip())} has several values; an operation has one")
+            raise EdnError(f"{format_excerpt(text.strip())} has several values; an operation has only one value")
         return self._parse_name(f), value, trailing.strip() or None
 
     def _parse_name(self, text: str) -> str:

@@ -87,6 +87,8 @@ def _extract_versions(events: NumberedEvents, source: str, in_calls: bool) -> Nu
     for line, event in events:
         if (event.type == "ok" or (in_calls and event.type == "invoke")) and event.value is not None:
             if not _is_versioned(event.value):
-                raise HistoryError(f"{source}:{line}: {event.value!r} is not a [version value], unlike those before")
+                raise HistoryError(
+                    f"{source}:{line}: {event.value!r} is not a [version value], unlike the earlier values"
+                )
             event = replace(event, version=event.value[0], value=event.value[1])
         yield line, event

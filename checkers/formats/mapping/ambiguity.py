@@ -197,8 +197,8 @@ def _list_notes(fields: FieldMapper) -> Iterator[str]:
 
 
 def require_all_explained(fields: FieldMapper) -> None:
-    """Raise HistoryError for a field that has no role and was not excluded, as `--strict` demands."""
+    """Raise HistoryError for a field that is neither mapped nor excluded, as `--strict` demands."""
     for name, field in fields.unlisted.items():
-        options = f"--field {quote(f'ROLE={name}')}, or list it with --ignore {quote(','.join(fields.unlisted))}"
-        problem = f"--strict: the field {format_value(name)} has no role"
-        raise HistoryError(one_line(f"{fields.source}:{field.line}: {problem}; give it one with {options}"))
+        options = f"--field {quote(f'STANDARD={name}')}, or list it with --ignore {quote(','.join(fields.unlisted))}"
+        problem = f"--strict: the field {format_value(name)} is not mapped to a standard field"
+        raise HistoryError(one_line(f"{fields.source}:{field.line}: {problem}; map it with {options}"))

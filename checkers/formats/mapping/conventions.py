@@ -1,4 +1,4 @@
-"""The conventions of a history file, such as what a failed `cas` means, and their translation to the native ones."""
+"""The conventions of a history file, such as what a failed `cas` means, and their translation to native events."""
 
 from collections.abc import Sequence
 from typing import Annotated, Literal
@@ -36,7 +36,7 @@ class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """Options for reading a file.
 
     - `failed_cas`: "observe" treats every failed cas as having found another value, and "ignore" as revealing nothing.
-      "auto" depends on the format: JSON states it explicitly, and Jepsen's formats ignore failed cas, except for those
+      "auto" depends on the format: JSON states it explicitly, and Jepsen's formats ignore failed cas, except for a cas
       without an error in logs of 2015.
     - `nil_read`: "unknown" treats a successful read of nil, also in a transaction, as a read whose result was not
       recorded.
@@ -45,16 +45,17 @@ class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
       raises HistoryError if they are ambiguous. "no" leaves all values unchanged.
     - `order`: "file" orders events by index or line, and "time" by timestamp. "auto" uses timestamps if several logs
       were concatenated.
-    - `fields`: the field name in the file for any of the roles in `fields.ROLES`. A name with dots is a path
-      to a nested field. The roles `key`, `cas` and `result` take several names, separated by commas.
+    - `fields`: the field name in the file for any of the standard fields in `fields.ROLES`. A name with dots is a path
+      to a nested field. The standard fields `key`, `cas` and `result` take several names, separated by commas.
     - `renames`: the name that the models know for each name of an operation, or of an outcome, in the file.
-    - `ignore`: fields that have no role. With `strict`, any other field without a role raises HistoryError.
+    - `ignore`: fields that are not mapped to a standard field. With `strict`, any other unmapped field raises
+      HistoryError.
     - `empty`: the text of the value that stands for an empty queue or a missing key, and is read as null.
     - `numbers`: whether numbers among the keys and values of a CSV file are "numeric" or "text". "auto" means text if
       strings are appended, and otherwise numeric.
     - `time_zone`: the zone of dates that have none, such as "UTC" or "+02:00".
     - `lease`: the length of each lease or time to live that the file does not state, such as "10s".
-    - `lease_unit`: the unit of the field with the role `lease`, such as "ms", if its name does not say.
+    - `lease_unit`: the unit of the standard field `lease`, such as "ms", if its name does not say.
     - `time_unit`: the unit of times that are plain numbers: "s", "ms", "us" or "ns". Only leases need it.
     """
 

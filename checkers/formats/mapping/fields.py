@@ -1,4 +1,6 @@
-"""Map the named fields of JSON, CSV and EDN records to their roles, such as process, f and value.
+"""Map the named fields of JSON, CSV and EDN records to the standard fields, such as process, f and value.
+
+In this package, the *role* of a file's field is the standard field to which it is mapped.
 
 A record is an event, a whole operation with its start and end times, or an annotation that belongs to no process. The
 first record of a client determines whether the file has events or whole operations. Fields that have no role are
@@ -97,8 +99,8 @@ OUTCOME_NAMES = r"status|outcome|state|ok|success|succeeded|committed"
 ERROR_NAMES = r"exception|timedout|aborted|failed|err(or)?(message|msg|code)"
 """Names of fields that may indicate that an operation did not succeed, such as http_status, outcome or err_msg."""
 REQUIRED_FIELDS_HINT = (
-    "an event needs type, process and f, a whole operation f, start and end; "
-    "use --field ROLE=NAME if a field has another name, or --field f=Input.Op if it is nested"
+    "an event needs type, process and f, and a whole operation needs f, start and end; "
+    "use --field STANDARD=NAME if a field has another name, or --field f=Input.Op if it is nested"
 )
 MAX_IGNORED_FIELDS = 64
 FINAL = "final?"  # Maelstrom marks final reads with this field
@@ -220,7 +222,7 @@ class FieldMapper:
                 raise HistoryError(f"{self.source}:{line}: not an event: it has no {role}; {REQUIRED_FIELDS_HINT}")
         if type(process) in (list, dict) or type(f) is not str:
             expected = "a process must be an integer or a string, and f must be the name of an operation"
-            expected += f"; give it one with --rename {format_value(f)}=NAME" if isinstance(f, int) else ""
+            expected += f"; name it with --rename {format_value(f)}=NAME" if isinstance(f, int) else ""
             raise HistoryError(
                 f"{self.source}:{line}: not an event: process {format_value(process)}, f {format_value(f)}; {expected}"
             )
@@ -398,7 +400,7 @@ class FieldMapper:
         if parse_timestamp(by_role.get("end")) != MISSING:
             return status
         if status == "fail":
-            raise HistoryError(f"{self.source}:{line}: it failed but has no end; add one, or record it as info")
+            raise HistoryError(f"{self.source}:{line}: it failed but has no end; add an end, or record it as info")
         return "info"
 
     def require_complete(self, event_count: int) -> None:

@@ -486,8 +486,8 @@ class Recording:
         process = self.process_of(number)
         if process == UNKNOWN_PROCESS:
             raise HistoryError(
-                f"{self.source}:{line}: this invocation overlaps that of line {self.line[invocation]}, and no process "
-                "tells their completions apart; record one, or use --field process=NAME"
+                f"{self.source}:{line}: this invocation overlaps the invocation on line {self.line[invocation]}, "
+                "and no process tells their completions apart; record the process, or use --field process=NAME"
             )
         raise HistoryError(
             f"{self.source}:{line}: process {process} invokes {self.f_of(number)} while its {self.f_of(invocation)} of "
@@ -547,7 +547,7 @@ class Recording:
             return ""
         are = "1 event is" if count == 1 else f"{count} events are"
         return (
-            f"{are} stamped more than 1 ms before an earlier one, up to {worst / 1e6:.1f} ms; "
+            f"{are} stamped more than 1 ms before an earlier event, up to {worst / 1e6:.1f} ms; "
             "events are ordered as in the file, not by time"
         )
 

@@ -80,7 +80,9 @@ def find_violations(history: History, model: Model) -> Iterator[Finding | Caveat
 
     yield Caveat(coverage)
     if unseen_count:
-        yield Caveat(f"the revisions of {unseen_count} writes were never seen, so these were only partly checked")
+        yield Caveat(
+            f"the revisions of {unseen_count} writes were never seen, so these writes were only partly checked"
+        )
     if has_watches and FINAL_WATCH not in operation_names:
         yield Caveat(f"stalls were not checked, since there is no {FINAL_WATCH}")
     if model.redelivers:

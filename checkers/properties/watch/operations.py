@@ -130,8 +130,8 @@ class _WatchArgument(Struct, array_like=True, forbid_unknown_fields=True):
 
 
 _EXPECTED_ARGUMENTS = (
-    "put takes [name, value], put-many a list of these with distinct names, delete a name, and watch [slot, after]; "
-    "names and values are strings or integers"
+    "put takes [name, value], put-many takes a list of such pairs with distinct names, delete takes a name, "
+    "and watch takes [slot, after]; names and values are strings or integers"
 )
 
 
@@ -218,7 +218,7 @@ class Directory:
         if request.after is not None:
             stream = self._begin_stream(row.process, request.after)
         elif stream is None:
-            self._note_problem(row, "continues a stream that is not open; an integer `after` opens one")
+            self._note_problem(row, "continues a stream that is not open; an integer `after` opens a stream")
             return
         elif stream.is_interrupted and position > stream.position:
             # The poll that failed may have taken events with it, so the rest counts as a new stream.

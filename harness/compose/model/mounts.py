@@ -218,7 +218,7 @@ class Storage:
                     definition["file"] = self.copy(definition["file"])
 
         if emptied:
-            hint = "to copy one, list it in `copied`"
+            hint = "to copy a mount instead, list it in `copied`"
             self.notices.append(f"bind mounts: empty volumes replace {', '.join(emptied)}; {hint}")
         if self.copies:
             self.notices.append(f"bind mounts: the run writes to copies of {', '.join(self.copies)}")
@@ -324,7 +324,7 @@ class Storage:
 
         self.model["volumes"] = volumes
         if surprising:
-            self.notices.append(f"volumes: empty ones replace {', '.join(surprising)}")
+            self.notices.append(f"volumes: empty volumes replace {', '.join(surprising)}")
 
     def _move_data(self, node: str) -> None:
         """Have the engine keep the node's own volumes in `node.data`. It still fills them from the image."""

@@ -180,7 +180,7 @@ def add_helper_addresses(model: Model, subnet: IPv4Network, nodes: Mapping[str, 
     for helper in helpers:
         address = kept.get(helper) or next(free, None)
         if address is None:
-            raise UsageError(f"the subnet {subnet} is too small for {len(services)} services: choose one, --subnet")
+            raise UsageError(f"the subnet {subnet} is too small for {len(services)} services: choose a larger --subnet")
         addresses[helper] = address
 
     owners = {name: mode.removeprefix("service:") for name, mode in modes.items() if mode.startswith("service:")}

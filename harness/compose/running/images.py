@@ -220,7 +220,7 @@ class _BuildPlan:
     def _warn_of_unread(self, name: str, reason: str) -> None:
         if self._has_other_builds(name):
             problem = f"the Dockerfile of {name} cannot be read ({reason})"
-            advice = "if it names another service's image, run `docker compose build` first, or an old one is tested"
+            advice = "if it names another service's image, run `docker compose build` first, or an old image is tested"
             self._project.warnings.add("project", problem, advice)
 
     def _rebase(self, image: str, dependents: tuple[str, ...]) -> str | None:

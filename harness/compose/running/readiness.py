@@ -54,7 +54,7 @@ class Readiness:
             for job in list(self.jobs):
                 if activity := await self.lasting.look_at(job):
                     self.jobs.remove(job)
-                    self.environment.say(f"the helper {job} {activity}, so it is no job")
+                    self.environment.say(f"the helper {job} {activity}, so it is not a job")
 
         for name, state in states.items():
             is_starting = state.is_healthy is False and state.exit_code is None
@@ -80,7 +80,7 @@ class Readiness:
         for job in guessed:
             self.jobs.remove(job)
             advice = "to spare runs this wait, add the line `jobs` that `splitbrain try` prints"
-            self.environment.warnings.add(f"service {job}", f"{job} is still running, so it may be no job", advice)
+            self.environment.warnings.add(f"service {job}", f"{job} is still running, so it may not be a job", advice)
         return bool(guessed)
 
     async def _note_exit(self, helper: str, code: int) -> None:

@@ -59,7 +59,7 @@ class FileSubnet:
                 if not is_needed and not await self._find_mention(network.list_fixed(self.model)):
                     return False
                 is_needed = True
-                message = f"runs that need the subnet {pool.subnet} take turns, so this one waits"
+                message = f"runs that need the subnet {pool.subnet} take turns, so this run waits"
                 self.warnings.add(_TOPIC, message, "to run them at once, replace fixed addresses with service names")
             else:
                 # The engine does not list the network of a run while it creates or removes it.
@@ -73,7 +73,7 @@ class FileSubnet:
         """Warn that the run has replaced these addresses and subnets. Return a doubt if an image has one of them."""
         if not moved:
             return None
-        advice = "name the subnet to keep with --subnet; by default, a run keeps that of the nodes if it is free"
+        advice = "name the subnet to keep with --subnet; by default, a run keeps the nodes' subnet if it is free"
         if mention := await self._find_mention(moved):
             message = f"{mention}, which this run had to change"
             self.warnings.add(_TOPIC, message, advice)

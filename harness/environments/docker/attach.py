@@ -209,7 +209,10 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
 
     @classmethod
     def why_no_layers(cls, service: str | None) -> str:
-        return "it needs a program that splitbrain starts, but these run already: set `image` and use --env docker"
+        return (
+            "it needs a program that splitbrain starts, but the containers are already running: "
+            "set `image` and use --env docker"
+        )
 
     @classmethod
     def why_no_data(cls, service: str | None) -> str:
@@ -423,7 +426,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         if not self._moves:
             return await super().find_recovery_obstacle(served_ns)
         hint = "give each container a fixed address"
-        return Obstacle(f"{self._moves[0]}, and the cluster may still use the old one: {hint}")
+        return Obstacle(f"{self._moves[0]}, and the cluster may still use the old address: {hint}")
 
 
 class _CleanupRecord(msgspec.Struct, frozen=True):

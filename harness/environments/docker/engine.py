@@ -45,7 +45,7 @@ class NoAnswer(EngineUnusable):
     """There seems to be no engine at all."""
 
     def __init__(self, host: str, reason: str) -> None:
-        super().__init__(f"no Docker Engine answers at {host} ({reason})", "start one, or set DOCKER_HOST")
+        super().__init__(f"no Docker Engine answers at {host} ({reason})", "start an engine, or set DOCKER_HOST")
 
 
 class DockerEngine:
@@ -197,7 +197,9 @@ def machine_address() -> str:
     try:
         return socket.gethostbyname(str(url.hostname))
     except OSError as error:
-        raise UsageError(f"{docker_host}: {url.hostname} has no IPv4 address: set DOCKER_HOST to one") from error
+        raise UsageError(
+            f"{docker_host}: {url.hostname} has no IPv4 address: set DOCKER_HOST to an IPv4 address"
+        ) from error
 
 
 def why_unavailable() -> str | None:
@@ -262,7 +264,7 @@ async def require_engine(expected_identity: str | None, host: str | None) -> Non
         raise EnvironmentFailure(reason)
     if expected_identity is not None and expected_identity != await asyncio.to_thread(engine_identity):
         remedy = f"set DOCKER_HOST={host}" if host else "unset DOCKER_HOST, and use the Docker context of that run"
-        raise EnvironmentFailure(f"it ran on the engine {expected_identity}, but another one answers: {remedy}")
+        raise EnvironmentFailure(f"it ran on the engine {expected_identity}, but another engine answers: {remedy}")
 
 
 def _find_root_cause(error: BaseException) -> BaseException:

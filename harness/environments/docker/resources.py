@@ -111,7 +111,9 @@ def create_network(client: DockerClient, run: str, requested: IPv4Network | None
         if try_create_network(client, run, subnet, str(subnet[1]), internal):
             return subnet
     tried = ", ".join(map(str, candidates))
-    raise UsageError(f"no free subnet for the nodes ({tried} overlap existing Docker networks): choose one, --subnet")
+    raise UsageError(
+        f"no free subnet for the nodes ({tried} overlap existing Docker networks): choose a subnet with --subnet"
+    )
 
 
 def try_create_network(client: DockerClient, run: str, subnet: IPv4Network, gateway: str, internal: bool) -> bool:

@@ -260,7 +260,7 @@ class LocalEnvironment(AgentEnvironment):
         return clean
 
     async def _describe_leftovers(self) -> str:
-        return f"its processes end with this one, and {HEAL_HINT}"
+        return f"its processes end with this process, and {HEAL_HINT}"
 
     def cleanup_record(self) -> Mapping[str, object]:
         return {"directories": self._kept_directories()}  # the kernel removes the namespace and everything in it

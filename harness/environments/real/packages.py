@@ -61,7 +61,7 @@ def _download_command(abi: str, directory: str) -> list[str]:
         return ["uv", "pip", *common, "--python-platform", f"{machine}-manylinux_2_28", msgspec_requirement()]
     raise UsageError(
         f"the nodes have Python {python}, and fetching {msgspec_requirement()} for it needs pip or uv here: "
-        f"install one, or use nodes with Python {sys.version_info.major}.{sys.version_info.minor}"
+        f"install either, or use nodes with Python {sys.version_info.major}.{sys.version_info.minor}"
     )
 
 

@@ -207,7 +207,7 @@ class SshConnection:
             silent = not transport.initial_kex_done or str(error) == _AUTHENTICATION_TIMEOUT
             return "it accepts the connection but does not answer" if silent else None
         if transport is not None and transport.initial_kex_done:
-            return "it hung up while trying keys; if there were too many, choose one with --identity FILE"
+            return "it hung up while trying keys; if there were too many, choose a key with --identity FILE"
         return str(error) or "it closed the connection"
 
     def _dial(self) -> socket.socket:
@@ -248,7 +248,9 @@ class SshConnection:
         )
 
     def _describe_rejected_keys(self, error: Exception) -> str:
-        return f"{self.host.node}: {self.endpoint} accepts none of our keys ({error}): choose one with --identity FILE"
+        return (
+            f"{self.host.node}: {self.endpoint} accepts none of our keys ({error}): choose a key with --identity FILE"
+        )
 
     async def close(self) -> None:
         """Close the connection and all its channels. Safe to call twice."""

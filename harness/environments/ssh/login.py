@@ -163,5 +163,5 @@ def resolve_node_address(host: SshHost, endpoint: Endpoint) -> str:
     with suppress(OSError):
         return socket.gethostbyname(endpoint.host)
     raise UsageError(
-        f"{host.node}: no IPv4 address for {endpoint.host}: add the one that other nodes use after a slash"
+        f"{host.node}: no IPv4 address for {endpoint.host}: after a slash, add the address that other nodes use"
     )

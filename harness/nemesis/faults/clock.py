@@ -100,7 +100,7 @@ _EFFECTS = {
     "offset": "sets the node's clock ahead or back for a while",
     "step": "makes the node's clock jump ahead or back",
     "rate": "makes the node's clock run too fast or too slowly",
-    "strobe": "switches the node's clock back and forth between the right time and a wrong one",
+    "strobe": "switches the node's clock back and forth between the right time and a wrong time",
 }
 
 

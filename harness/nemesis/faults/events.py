@@ -267,7 +267,7 @@ _EFFECTS = {
     "kill": "kills the node (SIGKILL) right after the named step of Raft",
     "power": "cuts the node's power right after the named step of Raft, so that unsynced writes may be lost",
     "sync": "cuts the node's power during an fsync that follows the named step of Raft",
-    "cut": "cuts the node off from the others right after the named step of Raft",
+    "cut": "cuts the node off from the other nodes right after the named step of Raft",
     "pause": "pauses the node (SIGSTOP) right after the named step of Raft",
     "replay": "delivers old packets to the node again right after the named step of Raft",
 }

@@ -155,10 +155,10 @@ def _applied_counts(observed: ClusterObservation, members: Mapping[Node, str]) -
 
 
 _EFFECTS = {
-    "remove": "removes a member from the cluster, and later adds a new one in its place",
-    "add": "removes a member from the cluster, and at once adds a new one in its place",
-    "replace": "kills a member and deletes its data, and then replaces it with a new one",
-    "swap": "adds new members and removes as many old ones, in a single change",
+    "remove": "removes a member from the cluster, and later adds a new member in its place",
+    "add": "removes a member from the cluster, and at once adds a new member in its place",
+    "replace": "kills a member and deletes its data, and then replaces it with a new member",
+    "swap": "adds new members and removes as many old members, in a single change",
 }
 
 

@@ -182,7 +182,7 @@ _EFFECTS = {
 class PacketsFault(NodeFault, frozen=True, kw_only=True):
     name = "packets"
     about = About(
-        does="delays, loses, duplicates, reorders or throttles packets from peers, or replays old ones",
+        does="delays, loses, duplicates, reorders or throttles packets from peers, or replays old packets",
         requires="iptables and NET_ADMIN, or a private namespace; statistic, NFQUEUE and TEE in the kernel",
         proof="packets that each node's filter dropped, or that its queue delayed, duplicated or reordered",
         kinds=_EFFECTS,

@@ -58,7 +58,7 @@ _VARIABLES = (
 )
 _NOTATION = (
     "Each operation has the times of its call and its return, and then `client: name [key] argument -> result "
-    "@version`. The one marked `>` contradicts the others."
+    "@version`. The operation marked `>` contradicts the other operations."
 )
 
 
@@ -199,7 +199,7 @@ class Document:
             yield f"First, clients write {self._test.preload} keys, once each."
         omissions = self._results.omissions
         if omissions is not None and SIZES not in omissions:
-            yield "The values are strings of many sizes. Below, 17003 stands for the one that begins with `v17003x`."
+            yield "The values are strings of many sizes. Below, 17003 stands for the string that begins with `v17003x`."
         yield f"Clients, also called processes, work throughout.{legend} `{TIMELINE}` has all events and log lines."
         yield self._block(map(str, steps))
 
@@ -286,7 +286,7 @@ class Document:
         yield "## Before you pass this on"
         yield (
             "Known secrets were replaced by their names, but no list of the ways to write a secret is complete. "
-            f"Look for others in this file, and in the logs in `{TIMELINE}`."
+            f"Look for further secrets in this file, and in the logs in `{TIMELINE}`."
         )
         if names := self._values.list_files_to_check():
             yield "Look also in these copies of the tested system's files and data:"

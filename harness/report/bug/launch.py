@@ -105,7 +105,9 @@ def _list_outside_needs(draft: Draft) -> list[str]:
     for word in dict.fromkeys(word for command in commands for word in command):
         is_elsewhere = os.path.isabs(word) and not word.startswith((*_SYSTEM_DIRECTORIES, str(draft.directory)))
         if is_elsewhere and os.path.isfile(word):
-            notes.append(f"`{os.path.basename(word)}` is not included. Change its path in the script to that of yours.")
+            notes.append(
+                f"`{os.path.basename(word)}` is not included. Change its path in the script to the path of your copy."
+            )
     for command in commands:
         match command:
             case ["python3", "-m", module, *_]:

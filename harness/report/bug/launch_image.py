@@ -84,4 +84,4 @@ def describe_engine(draft: Draft) -> str:
 
 def describe_images(images: Sequence[str]) -> str:
     names = ", ".join(f"`{image}`" for image in images)
-    return f"It pulls these images unless the engine has them: {names}. Supply a private one with `docker load`."
+    return f"It pulls these images unless the engine has them: {names}. Supply a private image with `docker load`."

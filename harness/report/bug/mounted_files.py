@@ -134,7 +134,7 @@ class MountedFiles:
         if text is None:
             self._withhold(copy, "it is not a small text file")
         elif path.name.endswith(_KEY_SUFFIXES) or "PRIVATE KEY" in text:
-            self._withhold(copy, "it may hold a key")
+            self._withhold(copy, "it may contain a key")
         else:
             self._texts[copy] = replace_addresses(text, self._renamed)
 

@@ -19,8 +19,8 @@ from splitbrain.harness.workloads import WORKLOADS
 
 _CHECKS = {
     "recovery": (
-        "The nodes start again after a fault, and serve their clients whenever there is no fault, or only one that "
-        "the cluster is meant to tolerate."
+        "The nodes start again after a fault, and serve their clients whenever there is no fault, or only a fault "
+        "that the cluster is meant to tolerate."
     ),
     "exits": "No node crashes by itself.",
     "invariants": (
@@ -35,7 +35,7 @@ _LINEARIZABLE = (
     "the data (linearizability)."
 )
 _REGISTER = "A read returns the latest write to its key, and a write that was acknowledged or read is never undone."
-_SET = "A set keeps each element that was acknowledged or read until a client removes it, and has no invented ones."
+_SET = "A set keeps each element that was acknowledged or read until a client removes it, and invents no element."
 _SCAN = "A listing of a directory shows it as it was at one moment, with all writes that had been acknowledged."
 _FEED = "A client that watches a directory receives every change, once and in order."
 _LAG = "Replicas may lag behind, but once the faults and the updates have stopped,"
@@ -58,7 +58,7 @@ _DATA_TYPES = {
     "watch": f"{_FEED} {_SCAN}",
     "scan": _SCAN,
     "feed": _FEED,
-    "eventual-register": f"{_LAG} all return the same value for a key, which is that of one of the writes to it.",
+    "eventual-register": f"{_LAG} all return the same value for a key, and some write to that key wrote this value.",
     "eventual-set": f"{_LAG} all have the same elements, including each that was acknowledged or read and not removed.",
     "eventual-counter": f"{_LAG} all return the same total, which includes each acknowledged increment exactly once.",
 }
@@ -71,9 +71,11 @@ _RELAXATIONS = {
 }
 
 _SERIAL = "Transactions behave as if they ran one at a time"
-_SNAPSHOT = "Each transaction reads from one snapshot, and no two concurrent ones both commit a write to the same key"
+_SNAPSHOT = (
+    "Each transaction reads from one snapshot, and no two concurrent transactions both commit a write to one key"
+)
 _REAL_TIME = "Each sees all that had committed before it began"
-_SESSION = "Each sees the earlier ones of its own client"
+_SESSION = "Each sees the earlier transactions of its own client"
 _ISOLATION_LEVELS = {
     "strict-serializable": f"{_SERIAL}. {_REAL_TIME}",
     "strong-session-serializable": f"{_SERIAL}. {_SESSION}",
@@ -108,7 +110,7 @@ _SHORTHAND = {
     r"(?<=\. )(\d+ of \d+ keys)\.": r"There are violations on \1.",
     r"possible (states?) when the marked operation returned": r"the \1 that a correct system could have had at `>`",
 }
-"""Phrases of stored messages that only the harness's users know, and their meanings."""
+"""Phrases of stored messages that only splitbrain's users know, and their meanings."""
 
 
 def describe_promise(run: Path, test: Test, check: str, model: str | None) -> str:

@@ -369,8 +369,8 @@ def _render_trend(campaigns: Sequence[CampaignCounts], current: str, url_for: Li
     first = _format_start_time(shown[0])
     last = _format_start_time(shown[-1])
     return (
-        '<p class="legend">Invalid runs above the line, those without a verdict below it; a dot: neither. '
-        f"From {escape_html(first)} to {escape_html(last)}.</p>"
+        '<p class="legend">Invalid runs are above the line, and runs without a verdict are below it. '
+        f"A dot means that there were neither. From {escape_html(first)} to {escape_html(last)}.</p>"
         f'<svg class="trend" viewBox="0 0 {_WIDTH} {_HEIGHT}" role="group" aria-label="Verdicts by campaign">'
         f'<path class="event" d="M0 {base:.1f}H{step * len(shown):.1f}"/>{"".join(columns)}</svg>'
     )

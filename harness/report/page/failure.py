@@ -223,7 +223,7 @@ def _render_omission_note(example: Counterexample) -> str:
     """Render a note on how many operations the counterexample omits. Empty if it omits none."""
     if not example.left_out:
         return ""
-    return f'<p class="note">Only the first and the last are shown; {example.left_out} others are left out.</p>'
+    return f'<p class="note">Only the first and the last are shown; {example.left_out} more are left out.</p>'
 
 
 def _render_linearization(example: Counterexample) -> str:

@@ -104,7 +104,7 @@ def _report_untried(subject: Subject, findings: Findings, has_audit: bool) -> Fi
     if findings.lag is not None:
         return report_untried("acknowledged data was missing, so the audit ended early to keep the evidence")
     if findings.failures and not (has_audit and subject.test.behaviour.continues_after_failure):
-        return report_untried("the examination of the cluster ended at its first failure")
+        return report_untried("the check of recovery ended at its first failure")
     return Findings()
 
 

@@ -219,5 +219,6 @@ class _Repeat:
         if self._has_worked_in_role(call.node, call.leaders):
             problem = f"{name} keeps failing at a node where it has never worked: {call.error}"
             return build_failure(problem=problem, if_failed="unknown")
-        problem = f"{name} failed again, but it has only worked at a node in another role: {call.error}"
+        place = "a node that was not the leader" if call.node in call.leaders else "the leader"
+        problem = f"{name} failed again, but it has only worked at {place}: {call.error}"
         return build_failure(problem=problem, if_failed="warning")

@@ -399,5 +399,5 @@ class _AtUnprovedNode(_AtDoubtfulNode):
         for kind in self._subject.audited.list_kinds():  # or every later round would wait for the node
             if self.nodes[0] not in self._probes.list_succeeded(kind):
                 self._subject.successes.proofs.forget(kind, self.nodes[0])
-        problem = f"{self._kind} no longer succeeds at {self._place}, which is damage unless its role has changed"
+        problem = f"{self._kind} no longer succeeds at {self._place}, which is damage unless it has become a standby"
         return replace(failure, problem=problem, advice=_STANDBY_ADVICE, if_failed="warning")

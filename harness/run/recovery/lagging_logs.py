@@ -77,7 +77,7 @@ class CatchUpUpdates:
     async def _send(self, statuses: Mapping[Node, NodeStatus]) -> None:
         subject = self._subject
         if subject.audited_workload is None:
-            self._obstacle = "the workload has no probes"
+            self._obstacle = "the workload cannot be audited"
             return
         node = self._choose_node(statuses)
         if node is None:

@@ -264,7 +264,7 @@ class ScriptedRounds(RoundSource):
 
 
 async def _examine_without_closing_faults(final_phase: FinalPhase) -> None:
-    final_phase.note_untried("the look at every copy did not take place")
+    final_phase.note_untried("the run did not read every node's copy")
     await final_phase.examine_all_keys()
 
 

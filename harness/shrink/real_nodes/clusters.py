@@ -232,13 +232,15 @@ def list_notes(test: Test, search: ScenarioSearch, clusters: FreshClusters) -> l
         rate = f"this scenario failed in {score.failures} of {score.attempts} attempts, and none failed reliably"
         notes.append(f"the failure is too rare to shrink in this time: {rate}; try a larger --wall")
     elif best is not None and not search.is_finished:
-        notes.append("the search ended before it had tried every simpler scenario; a larger --wall may find one")
+        notes.append(
+            "the search ended before it had tried every simpler scenario; a larger --wall may find a simpler scenario"
+        )
     scores = [score for candidate, score in search.scores.items() if not candidate.faults]
     if best is not None and best.faults and (attempts := sum(score.attempts for score in scores)):
         failures = sum(score.failures for score in scores)
         notes.append(f"without faults, it failed in {failures} of {attempts} attempts; other faults may cause it too")
     if test.closing_faults:
-        notes.append(f"each attempt ended with a look at every copy, with the faults {test.closing_faults}")
+        notes.append(f"each attempt ended by reading every node's copy, with the faults {test.closing_faults}")
     notes += [
         f"a cluster of size {size} did not form, and was not tried again" for size in sorted(search.impossible_sizes)
     ]

@@ -1,7 +1,7 @@
 """The adapter for the built-in Raft service in `raft_impl`.
 
-It provides the command line of a node, and a client for the documented wire protocol (docs/raft.md). It imports nothing
-from `raft_impl`, so the service is tested as a black box.
+It provides the command line of a node, and a client for the documented wire protocol (raft_impl/README.md). It imports
+nothing from `raft_impl`, so the service is tested as a black box.
 
 A client is bound to one node and follows its redirects. If the reply to an update is lost, the client resends the
 update to the next node with the same session and sequence number, so that it takes effect only once. The outcome is

@@ -312,7 +312,7 @@ MISTAKES = {
     "no-pair": (
         "{:process 0, :type :invoke, :f :read, :value [7 nil]}\n{:process 0, :type :ok, :f :read, :value [7 1]}\n" * 600
         + "{:process 0, :type :invoke, :f :read, :value nil}\n",
-        "history:1201: read of None has no key, but others seem to; use --keyed yes or --keyed no",
+        "history:1201: read of None has no key, but other events seem to have keys; use --keyed yes or --keyed no",
     ),
     "other-f": (
         "{:process 0, :type :invoke, :f :read}\n{:process 0, :type :ok, :f :write}\n",
@@ -387,7 +387,7 @@ MISTAKES = {
     "deepest-json": (DEEP % ("[" * 100_000 + "]" * 100_000), "history:1: lists more than 1,000 deep"),
     "two-values": (
         "INFO  jepsen.util - 0 :invoke :write 1 2\n",
-        "history:1: '0 :invoke :write 1 2': '1 2' has several values; an operation has one",
+        "history:1: '0 :invoke :write 1 2': '1 2' has several values; an operation has only one value",
     ),
     "log-not-utf-8": (b'INFO  jepsen.util - 0 :invoke :write "\xff"\n', "history:1: not UTF-8 text"),
     "broken-gzip": (ZIPPED[:12] + b"garbage" * 9, "history: broken gzip: "),

@@ -213,10 +213,10 @@ MS = 1_000_000
         ((-1, -1, -1, -1), ""),
         ((-9 * MS, -1, -9 * MS, -1), ""),
         ((0, -1, 9 * MS, -1), ""),
-        ((5 * MS, 4 * MS - 1), "1 event is stamped more than 1 ms before an earlier one, up to 1.0 ms; "),
+        ((5 * MS, 4 * MS - 1), "1 event is stamped more than 1 ms before an earlier event, up to 1.0 ms; "),
         (
             (9 * MS, 1 * MS, 2 * MS, 9 * MS, 3 * MS, 20 * MS),
-            "3 events are stamped more than 1 ms before an earlier one, up to 8.0 ms; ",
+            "3 events are stamped more than 1 ms before an earlier event, up to 8.0 ms; ",
         ),
     ],
 )

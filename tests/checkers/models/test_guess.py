@@ -88,7 +88,7 @@ def test_the_one_model_that_fits_is_taken(name: str) -> None:
 @pytest.mark.parametrize("name", SEVERAL)
 def test_where_several_fit_the_option_is_named(name: str) -> None:
     fitting, steps = SEVERAL[name]
-    with pytest.raises(ModelError, match=rf"fit several models, {fitting}; name one with --model$"):
+    with pytest.raises(ModelError, match=rf"fit several models, {fitting}; name a model with --model$"):
         guessed(*steps)
 
 
@@ -96,7 +96,7 @@ def test_where_several_fit_the_option_is_named(name: str) -> None:
 def test_where_none_fits_the_option_is_named(name: str) -> None:
     refused, steps = NONE[name]
     with pytest.raises(
-        ModelError, match=rf"do not fit {refused}; name one with --model\. In {refused.split(',')[0]}, "
+        ModelError, match=rf"do not fit {refused}; name a model with --model\. In {refused.split(',')[0]}, "
     ):
         guessed(*steps)
 
@@ -162,7 +162,7 @@ def test_a_model_that_cannot_be_guessed_is_one_line_and_no_verdict(tmp_path: Pat
         path.write_text(text)
         ended = run(path)
         assert (ended.exit_code, ended.stdout) == (254, "")
-        assert "; name one with --model" in ended.stderr or "; the Python API accepts custom models" in ended.stderr
+        assert "; name a model with --model" in ended.stderr or "; the Python API accepts custom models" in ended.stderr
         assert ended.stderr.count("\n") == 1
     (row, _) = json.loads(run(path, path, "--json").stdout)["files"]
     assert (row["model"], row["guessed"], row["verdict"]) == (None, False, "error")

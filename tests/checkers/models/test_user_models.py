@@ -298,7 +298,7 @@ def in_rooms(*rows: tuple[str, str, object]) -> list[Operation]:
 @pytest.mark.parametrize("engine", ENGINES)
 def test_a_state_that_may_span_keys_is_asked_about_if_it_matters(engine: str) -> None:
     history = in_rooms(("enter", "kitchen", None), ("enter", "cellar", None))
-    with pytest.raises(ModelError, match=r"valid if each key has a state .* invalid if all share one; say"):
+    with pytest.raises(ModelError, match=r"valid if each key has a state .* invalid if all keys share a state; say"):
         check(history, Model("one holder", None, moves), engine=engine)
     for per_key, verdict in ((True, "valid"), (False, "invalid")):
         said = Model("one holder", None, moves, per_key=per_key)  # type: ignore[arg-type]

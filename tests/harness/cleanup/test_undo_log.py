@@ -136,7 +136,7 @@ def test_a_clean_end_leaves_no_undo_log_and_another_one_leaves_it_to_be_healed(s
     clean.close(clean=True)
     assert list(state.iterdir()) == [other.path]
     other.close(clean=False)
-    assert healed() == (True, ["imagined run /store/run, whose harness died: removed two things"])
+    assert healed() == (True, ["imagined run /store/run, whose splitbrain process died: removed two things"])
     assert list(state.iterdir()) == []
 
 
@@ -171,7 +171,7 @@ def test_heal_says_what_was_in_force_and_what_it_removed_and_then_nothing(state,
     undo_log.record_fault("kill", {"nodes": ["n3"]}, "n3")
     undo_log.mark_undone(2)
     undo_log.close(clean=False)
-    head = "imagined run /store/run, whose harness died: "
+    head = "imagined run /store/run, whose splitbrain process died: "
     assert healed() == (True, [f"{head}undone: partition, n1 from n2", f"{head}removed two things"])
     assert reclaimed[0] == [{"things": [1, 2], "stopped": []}]
     assert healed() == (True, [])

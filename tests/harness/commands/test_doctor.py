@@ -32,7 +32,7 @@ def test_with_json_nothing_else_is_printed(no_engine: None, capsys: pytest.Captu
 def test_missing_programs_are_listed_with_a_remedy(no_engine: None, capsys: pytest.CaptureFixture[str]) -> None:
     doctor_command()
     said = capsys.readouterr().out
-    assert "to install Docker Engine: start one" in said
+    assert "to install Docker Engine: start an engine" in said
     assert "docker: no: no Docker Engine answers at unix:" in said
     assert "\x1b" not in said
 

@@ -55,7 +55,7 @@ def test_a_directory_is_removed_only_after_its_owner_has_died() -> None:
         owner.send_signal(signal.SIGKILL)
         owner.wait(timeout=30)
     assert path.is_dir()
-    assert removed() == [f"removed {path}, left by a harness that died"]
+    assert removed() == [f"removed {path}, left by a splitbrain process that died"]
     assert not path.exists()
 
 

@@ -158,8 +158,8 @@ def test_a_scheduled_run_repeats(simulated):
         ((window("clock", kind="offset", target="one", offset="far"),), ["Expected `float | null`"]),
         ((window(begin_s=-1),), ["kill at -1 s", "must begin after the run does"]),
         ((window(begin_s=2, end_s=2),), ["before its own end"]),
-        ((window("kill", 1, 3), window("kill", 2, 4)), ["kill at 2 s", "overlaps the one before it"]),
-        ((window("kill", 1, None), window("kill", 2, 4)), ["kill at 2 s", "overlaps the one before it"]),
+        ((window("kill", 1, 3), window("kill", 2, 4)), ["kill at 2 s", "overlaps the previous fault"]),
+        ((window("kill", 1, None), window("kill", 2, 4)), ["kill at 2 s", "overlaps the previous fault"]),
     ],
 )
 def test_a_bad_schedule_is_refused(schedule, words):

@@ -49,7 +49,7 @@ def test_each_kind_of_step_is_parsed():
         (["start kill on any"], "only for waiting"),
         (["start kill on previous"], "there is none"),
         (["start kill on source"], "no earlier step waits"),
-        (["start kill on follower3"], "unknown role follower3; choose from n1"),
+        (["start kill on follower3"], "unknown node follower3; choose from n1"),
         (["start kill:leader:lasting", "wait 1s"], "must come last"),
         (["start kill:leader:lasting", "start pause:one:lasting"], "only one of kill, pause can be lasting"),
         (["start kill", "stop kill", "start kill:leader:lasting"], "cannot be lasting"),

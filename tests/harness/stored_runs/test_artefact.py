@@ -323,11 +323,11 @@ def test_only_failures_of_the_recorded_class_are_counted(outcome):
     assert (found.failed, found.other, found.conclusive, found.unknown) == (2, 1, 4, 1)
     how = "failed as recorded (linearizable: a version goes back (read)), 1 differently"
     assert str(found).startswith(f"2 of 4 replays {how}")
-    assert "1 more were inconclusive" in str(found)
+    assert "1 more were unknown" in str(found)
 
 
 def test_where_nothing_was_concluded_no_rate_is_stated(outcome):
-    assert str(tally_replays(STALE, [outcome(Verdict.UNKNOWN)])) == "inconclusive: none of 1 replays reached a verdict"
+    assert str(tally_replays(STALE, [outcome(Verdict.UNKNOWN)])) == "unknown: none of 1 replays reached a verdict"
 
 
 # -- bisection

@@ -369,7 +369,7 @@ def test_times_that_run_backwards_are_noted(tmp_path: Path) -> None:
             Event(time=1_000_000, type="ok", process=0, f="write", value=1),
         ],
     )
-    note = "1 event is stamped more than 1 ms before an earlier one, up to 8.0 ms; "
+    note = "1 event is stamped more than 1 ms before an earlier event, up to 8.0 ms; "
     note += "events are ordered as in the file, not by time"
     assert f"times: {note}\n" in run(path).stdout
     (row,) = json.loads(run(path, "--json").stdout)["files"]

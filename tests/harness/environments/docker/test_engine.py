@@ -100,5 +100,5 @@ def test_a_missing_engine_is_reported_in_one_line(tmp_path: Path, monkeypatch: p
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/nothing.sock")
     reason = engine.why_unavailable()
     assert reason is not None
-    assert "(No such file or directory): start one, or set DOCKER_HOST" in reason
+    assert "(No such file or directory): start an engine, or set DOCKER_HOST" in reason
     assert "\n" not in reason

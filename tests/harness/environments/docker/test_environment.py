@@ -91,7 +91,7 @@ def test_reclaiming_fails_if_another_engine_answers(
     monkeypatch.setattr(docker_environment, "remove_run", remove_run)
     monkeypatch.setattr("splitbrain.harness.environments.docker.engine.why_unavailable", lambda: None)
     monkeypatch.setattr("splitbrain.harness.environments.docker.engine.engine_identity", lambda: "THIS")
-    with pytest.raises(EnvironmentFailure, match=f"it ran on the engine OTHER, but another one answers: {advice}"):
+    with pytest.raises(EnvironmentFailure, match=f"it ran on the engine OTHER, but another engine answers: {advice}"):
         reclaimed({"run": "splitbrain-1", "engine": "OTHER", "host": host})
     for engine in ("THIS", None):  # None: an engine without identity, or an older undo log
         assert reclaimed({"run": "splitbrain-1", "engine": engine, "host": host}) == []
@@ -325,8 +325,8 @@ def test_heal_removes_volumes_and_networks_without_a_container(
     try:
         assert call(["heal"]) == 0
         said = capsys.readouterr().out
-        assert f"removed {DEAD} (1 volume), left by a harness that died" in said
-        assert f"docker run /store/run, whose harness died: removed {RECORDED} (1 network)" in said
+        assert f"removed {DEAD} (1 volume), left by a splitbrain process that died" in said
+        assert f"docker run /store/run, whose splitbrain process died: removed {RECORDED} (1 network)" in said
         assert list(things(engine, LIVING)) == [f"{LIVING}-volume"]
         assert things(engine, DEAD) == things(engine, RECORDED) == {}
         assert call(["heal"]) == 0

@@ -125,7 +125,7 @@ def test_temporary_directories_are_removed_also_those_of_dead_harnesses(
 
     session(LocalEnvironment(("n1",), said.append, echo), test)
     assert list(tmp_path.iterdir()) == []
-    assert said == [f"removed {left}, left by a harness that died"]
+    assert said == [f"removed {left}, left by a splitbrain process that died"]
 
 
 @pytest.mark.local

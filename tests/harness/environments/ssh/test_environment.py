@@ -91,8 +91,8 @@ def test_removals_are_reported_even_if_another_machine_is_unreachable(
     said: list[str] = []
     assert not heal(said.append)
     assert said == [
-        "ssh run store/somewhere, whose harness died: n2: removed chain SB",
-        "ssh run store/somewhere, whose harness died: not cleaned up: n1: no connection",
+        "ssh run store/somewhere, whose splitbrain process died: n2: removed chain SB",
+        "ssh run store/somewhere, whose splitbrain process died: not cleaned up: n1: no connection",
     ]
 
 

@@ -115,7 +115,7 @@ def inconclusive(results, fault):
     assert nemesis.reason.startswith(f"inconclusive: {fault} at ")
     assert " had no effect: no evidence of " in nemesis.reason
     assert results.checks["linearizable"].verdict == Verdict.VALID
-    assert recovery.verdict == Verdict.VALID or (fault == "kill" and "the harness did not send" in recovery.reason)
+    assert recovery.verdict == Verdict.VALID or (fault == "kill" and "splitbrain did not send" in recovery.reason)
     assert results.faults
     return all(row.evidence is None for row in results.faults)
 
