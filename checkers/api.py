@@ -1,7 +1,8 @@
-"""The entry points `check` and `check_versions`.
+"""The entry points of the checker: `check` and `check_versions`.
 
-A check is a pipeline: validate, normalize, split by key, decide, confirm, describe. It knows no data type. Where a
-stage differs between data types, it calls one of the model's `Hooks`.
+A check is a pipeline. It validates and normalizes the history, splits it by key, decides each key, confirms the
+verdict, and describes the result. The pipeline knows no data type. Where a stage differs between data types, it calls
+one of the model's `Hooks`.
 """
 
 from collections.abc import Iterable, Iterator
@@ -88,7 +89,7 @@ def check(
       no `lease` of its own. `lease_margin` is how much earlier a lease may end; by default, 2% of its length. Both have
       the unit of the history's times, which is nanoseconds for events.
 
-    `clock`, `meter` and `survey` are for the harness, and you can ignore them:
+    `clock`, `meter` and `survey` are for splitbrain itself, and you can ignore them:
 
     - `clock` returns the current time in seconds, and is used to enforce `budget.seconds`.
     - `meter` lets the check share one budget with earlier work, such as reading a file. It records how much has been

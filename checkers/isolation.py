@@ -1,4 +1,4 @@
-"""What a check of transactions finds: the isolation levels that hold, and the anomalies that rule out the others."""
+"""What a check of transactions finds: the isolation levels that hold, and the anomalies that rule out the rest."""
 
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,7 @@
 """Find lost writes in a history of transactions. In a dependency graph they look like stale reads.
 
 At an isolation level that respects real time, each key by itself is a linearizable register, or a set of appended
-elements. The checker for those can tell the two apart.
+elements. The checker for registers and sets can tell the two apart.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -21,7 +21,7 @@ class Statistics(msgspec.Struct, frozen=True, kw_only=True):
     """Statistics of a history. A value is None if there is nothing to measure, or no times are known.
 
     `rate` is the number of operations invoked per second, from the first event to the last. `availability` is the
-    fraction of operations that were answered. Latencies are those of answered operations, from invocation to
+    fraction of operations that were answered. Latencies are measured only for answered operations, from invocation to
     completion.
 
     `recovery_s` is the longest time from the healing of the last active fault to the first successful return of an

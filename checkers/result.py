@@ -48,7 +48,7 @@ class Failure:
 
     - `rule` names the kind of failure, such as "lost event", in one line of at most 200 characters. It goes into the
       signature with only its secrets hidden, so leave out keys, values and whatever else differs between runs.
-    - `message` describes this occurrence. Its first line is the summary, and any others are the evidence.
+    - `message` describes this occurrence. Its first line is the summary, and any further lines are the evidence.
 
     Reports keep the first failure of each of up to 50 rules, and cut its evidence to 200 lines of 500 characters.
     """
@@ -90,7 +90,7 @@ class Result:
     - A reply has a type that the model cannot return.
     - A `drain` of a queue overlaps other operations, and the history does not say when the drain removed each element.
       The checker tried some of the ways to interleave the removals with the other operations. None was legal, but an
-      untried one may be.
+      untried interleaving may be.
 
     For a history of transactions:
 

@@ -1,4 +1,4 @@
-"""The store: one directory per run, complete enough for others to read and check it.
+"""The store: one directory per run, complete enough for other people to read and check it.
 
     STORE/<name>/<time>/    test.json, history.jsonl, results.json, report.txt, <node>/node.log, <node>/trace.jsonl;
                             artefact.json if the run failed

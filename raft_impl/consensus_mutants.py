@@ -1,7 +1,7 @@
 """Known-bad elections, replication and durability: E, R and D.
 
 Each is a real bug that was reported somewhere, made by overriding one method of one part. Where the reported bug
-would be harmless here, the mutant is the closest variant that does cause harm. These were reported:
+would be harmless here, the mutant is the closest variant that does cause harm. The following bugs were reported:
 
 - E13, no PreVote. Voters ignore candidates while they hear from a leader, so it costs one election after a partition.
 - R4, a follower commits up to its own last entry. Once it has accepted a request, it has no conflicting entries left.

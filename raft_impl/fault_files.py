@@ -80,7 +80,7 @@ class ClockFile:
     """A file that sets a node's clock.
 
     A setting holds from the file's modification time on, so a node that was paused, or started later, reads the same
-    clock as one that has been running all the time.
+    clock as a node that has been running all the time.
     """
 
     def __init__(self, path: Path, clock: NodeClock) -> None:

@@ -1,8 +1,8 @@
-"""Connections: those that this node dials to its peers, and those that peers and clients dial to it.
+"""The connections that this node dials to its peers, and the connections that peers and clients dial to it.
 
-Requests travel on the connection that their sender dialled, and replies return on the same one. A sender that hears
-nothing for about two heartbeats drops the connection and dials again: after a network cut an old TCP connection takes
-seconds to recover, while a new one works at once. Raft resends whatever was lost.
+Requests travel on the connection that their sender dialled, and replies return on the same connection. A sender that
+hears nothing for about two heartbeats drops the connection and dials again: after a network cut an old TCP connection
+takes seconds to recover, while a new connection works at once. Raft resends whatever was lost.
 """
 
 import asyncio

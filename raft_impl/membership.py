@@ -1,8 +1,8 @@
 """Cluster membership as part of the log: which configuration counts, and which one follows it (Raft 6).
 
-A change passes through three configurations, each of which must be committed before the next one is proposed:
+A change passes through three configurations, each of which must be committed before the next is proposed:
 
-    voters A, planned B                  those of B that are not in A are learners and catch up
+    voters A, planned B                  the members of B that are not in A are learners and catch up
     voters B, outgoing A                 joint: every decision needs both majorities
     voters B
 

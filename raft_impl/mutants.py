@@ -1,7 +1,7 @@
 """Known-bad variants of this Raft, by which a test harness is judged. None is on unless it is requested by id.
 
 Each is a real bug that was reported somewhere, made by overriding one method of one part. Here are S, C, Q, G and T:
-snapshots, clients, reads, membership and time. The others are in `consensus_mutants`.
+snapshots, clients, reads, membership and time. The other mutants are in `consensus_mutants`.
 """
 
 from collections.abc import Callable
@@ -251,8 +251,8 @@ class LastTimestampWins(Register):
 
     Stores with multiple versions do this unless they are given a version, which here should be the entry's index. The
     two orders agree as long as the clock never goes back, so no other fault exposes the bug. Once it has gone back,
-    writes succeed but stay hidden behind older ones until it catches up: a leader loses acknowledged writes, and a
-    follower diverges.
+    writes succeed but stay hidden behind older writes until the clock catches up: a leader loses acknowledged writes,
+    and a follower diverges.
     """
 
     @cached_property

@@ -1,4 +1,4 @@
-"""The classes that a node is made of, and the known-bad variants that may take the place of one."""
+"""The classes that a node is made of, and the known-bad variants that may take the place of a class."""
 
 from collections.abc import Callable
 from typing import TypeVar

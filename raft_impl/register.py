@@ -16,7 +16,7 @@ Registers = MutableMapping[str, tuple[object, int]]
 
 
 class Register:
-    """All registers. One that was never written holds None at version 0. Each change adds 1 to the version."""
+    """All registers. A register that was never written holds None at version 0. Each change adds 1 to the version."""
 
     def __init__(self, max_sessions: int = MAX_SESSIONS) -> None:
         self.applied = 0

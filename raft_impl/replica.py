@@ -1,6 +1,6 @@
 """What holds in every role: a server's state, terms, roles and commit index ("State" and "All Servers" in figure 2).
 
-The other columns of figure 2 build on it, each in a file that may use those before it:
+The other columns of figure 2 build on it, each in a file that may use the files before it:
 
     replica -> following -> leading -> electing -> core
 """

@@ -43,8 +43,8 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
     """The members of a cluster (Raft 6).
 
     While `outgoing` is not empty the configuration is joint: every decision needs a majority of `voters` and a majority
-    of `outgoing`. `planned` are the voters after the change that has begun; those that do not vote yet are learners.
-    `addresses` maps members to HOST:PORT where they were added at run time; Raft itself does not read it.
+    of `outgoing`. `planned` are the voters after the change that has begun; the planned voters that do not vote yet are
+    learners. `addresses` maps members to HOST:PORT where they were added at run time; Raft itself does not read it.
     """
 
     voters: tuple[str, ...]

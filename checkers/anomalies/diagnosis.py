@@ -560,7 +560,7 @@ class _SetAnomalies(KeyAnomalies):
 
 
 class _QueueAnomalies(KeyAnomalies):
-    """The anomalies of queues and stacks. Anomalies of single values are those of Jepsen's `total-queue` checker."""
+    """The anomalies of queues and stacks. Anomalies of single values follow Jepsen's `total-queue` checker."""
 
     @cached_property
     def _names(self) -> dict[Hashable, AnomalyName]:

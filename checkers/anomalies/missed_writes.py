@@ -7,7 +7,7 @@ for much longer than they were behind, or in a way in which none of them was. Th
 depends on it.
 
 A write also counts as completed once it has been read. If only such writes are gone, and none that was acknowledged,
-the anomaly is a dirty read. If the undone write overlaps the one that remains, only the reads tell which came last.
+the anomaly is a dirty read. If the undone write overlaps the write that remains, only the reads tell which came last.
 """
 
 from bisect import bisect_left, bisect_right
@@ -56,7 +56,7 @@ class Miss(NamedTuple):
     the read is known to be merely stale. `may_be_lost` is false if later reads show that nothing was lost, or if a
     single read is the only sign of it. If the value `is_overwritten` later, no read can settle the question. The miss
     `is_unacknowledged` if that is true of every write that the read missed, and `is_concurrent` if the missed write
-    overlaps the one that the read saw.
+    overlaps the write that the read saw.
     """
 
     read: Operation

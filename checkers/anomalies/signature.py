@@ -1,10 +1,10 @@
 """Name the rule that a violation breaks, and its shape: what two violations caused by the same bug have in common.
 
-Signatures are made from these, and baselines store signatures, so the answer for a given violation must not change,
-unless `harness.failures.signature` relates the new answer to the old one.
-Neither contains anything that varies by chance: keys, values, times, processes or error messages.
+Signatures are made from the rule and the shape, and baselines store signatures, so the answer for a given violation
+must not change, unless `harness.failures.signature` relates the new answer to the old answer. Neither contains anything
+that varies by chance: keys, values, times, processes or error messages.
 
-The legacy rule and shape are those that earlier releases gave a violation. Their baselines and artefacts store these,
+The legacy rule and shape are what earlier releases gave a violation. Their baselines and artefacts store both,
 so the answer for a given violation must never change. Shapes may contain results and error messages, and a lost write
 looks like a stale read, so new signatures use `find_violated_rule`.
 """
@@ -37,7 +37,7 @@ _CLEARER_THAN_VERSIONS = (
 
 
 class BrokenRule(NamedTuple):
-    """A violated rule, and the counterexample's shape: the kind of the blocked operation and perhaps of the others."""
+    """A violated rule, and the counterexample's shape: the kind of the blocked operation and perhaps of the rest."""
 
     rule: str
     shape: str

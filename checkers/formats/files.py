@@ -1,4 +1,4 @@
-"""Open history files: plain, compressed by gzip or zstd, a pipe, standard input, or the one in a directory.
+"""Open history files: plain, compressed by gzip or zstd, a pipe, standard input, or the history in a directory.
 
 Also enforces the limits on the length of a line, on the size of a compressed file's content, and on how long to wait
 for a pipe.

@@ -56,14 +56,15 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     - `fields` is a note on the fields that were renamed or ignored.
     - `ambiguity_if_invalid`, if set, is the error to report instead of an invalid verdict, which would depend on a
       guess.
-    - `condition_ambiguity` is the same for a valid verdict, and `token_ambiguity` for one on a fenced lock.
+    - `condition_ambiguity` is the same for a valid verdict, and `token_ambiguity` for a verdict on a fenced lock.
     - If line order and timestamps disagree and either may be right, `disorder` says how, and `order_by_time` returns
       the order of the timestamps.
     - `final_events` has the line and the process of each event that Maelstrom marked with `:final? true`.
     - `ties` is set if equal timestamps leave the order within some processes out of `history`.
     - `has_collapsed_times` means that the history is ordered by times that order nothing.
-    - `ignored` names the fields without a role, `possible_keys` those that may be part of the key, and
-      `possible_result` one that may hold results. `field_names` has the field of each role.
+    - `ignored` names the fields that are not mapped to a standard field. `possible_keys` names the fields that may be
+      part of the key, and `possible_result` a field that may hold results. `field_names` has the file's name for each
+      standard field.
     - `ambiguous_number` is the line and the text of a CSV cell that may equal another cell only as a number.
     - `unterminated_cas_line` is the last line, if it counts as a cas mismatch although its error may be cut off.
     - `lease_doubt` is set if the file has leases that `history` lacks, because their lengths or units are unknown.

@@ -15,7 +15,7 @@ _CACHE_NS = 1e9
 
 
 class WrongClock(NamedTuple):
-    """A period in which the clock of a node was wrong. Times are in nanoseconds, like those of the history.
+    """A period in which the clock of a node was wrong. Times are in nanoseconds, as in the history.
 
     The clock began `offset_ns` ahead, or behind if that is negative, and then ran at `rate` times the true speed.
     Without an offset, it may have shown any time.

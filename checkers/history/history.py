@@ -2,7 +2,7 @@
 
 Every call and return has a distinct rank, and only ranks are compared: `a` precedes `b` if and only if
 `a.return_rank < b.call_rank`. Events are ranked in the order in which they were recorded: by line, or by `index` if
-every event has one. Their times are ignored, since workers often read the clock before they append to the log; see
+every event has an index. Their times are ignored, since workers often read the clock before they append to the log; see
 `checkers.history.sorting` for the exceptions. Operations given as intervals are ranked by time. Intervals are closed:
 at equal times, calls come before returns.
 """

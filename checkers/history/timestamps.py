@@ -1,4 +1,4 @@
-"""Parse timestamps (numbers, dates, times of day and durations), and detect those that cannot be compared."""
+"""Parse timestamps (numbers, dates, times of day and durations), and detect timestamps that cannot be compared."""
 
 import re
 from array import array

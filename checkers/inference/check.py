@@ -1,7 +1,7 @@
 """Check a history from a file, inferring the model, the initial values and the order of events.
 
-A file may leave these open. If the verdict depends on a guess, the input is ambiguous: the check raises ModelError,
-whose message names the flag that resolves the ambiguity.
+A file need not state any of them. If the verdict depends on a guess, the input is ambiguous: the check raises
+ModelError, whose message names the flag that resolves the ambiguity.
 """
 
 import dataclasses

@@ -1,4 +1,4 @@
-"""Initial values: the one that `splitbrain check --init` gives, or the candidates if it is unknown.
+"""Initial values: the value that `splitbrain check --init` gives, or the candidates if it is unknown.
 
 Every successful operation except `append` reveals the value or replaces it. So only operations that were called before
 the first such operation returned can depend on the initial value, and all values that they do not mention are

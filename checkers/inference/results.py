@@ -1,7 +1,7 @@
 """Make sure that no verdict depends on what the results of updates mean, unless the user has said so.
 
-A valid verdict stands if all results of each kind of update fit one meaning, such as the previous value. An invalid one
-stands if no other meaning of a result that the model did interpret makes the history valid.
+A valid verdict stands if all results of each kind of update fit one meaning, such as the previous value. An invalid
+verdict stands if no other meaning of a result that the model did interpret makes the history valid.
 """
 
 from collections import defaultdict

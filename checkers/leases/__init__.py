@@ -1,17 +1,17 @@
 """Check locks with leases, and keys with a time to live, against the times of calls and returns.
 
 A lease is certainly held until its length after the *call* that granted it, and may end at any time after that. The
-time to live of a key is a lease too. A history is valid if each operation and each expiry can be given a moment, that
-of an operation between its call and its return, such that the model accepts them in that order.
+time to live of a key is a lease too. A history is valid if each operation and each expiry can be given a moment such
+that the model accepts them in that order. The moment of an operation must lie between its call and its return.
 
     deadlines       until when each lease is certainly held, given the margin and the wrong clocks
     model           the sequential specification with time, which replays witnesses and confirms counterexamples
     locks, keys     the two kinds of data type that can have a lease
     search          the engine
     counterexample  finds the few operations that show a violation, and explains them
-    check           runs these stages on each key
+    check           runs all stages on each key
 
-Hints and the other engines assume that a step ignores time, so none of them applies here.
+Hints and the other engines assume that a step ignores time, so they are not used here.
 """
 
 from splitbrain.checkers.models import Model, ModelError

@@ -1,7 +1,7 @@
 """Keys with a time to live: the register models and `kv`, each with `renew`.
 
 An expiry has the effect of a delete. A write sets the key's time to live, or makes the key permanent if the write has
-none. A `cas` or an `append` without a time to live leaves that of the key as it is.
+none. A `cas` or an `append` without a time to live leaves the key's time to live as it is.
 """
 
 from collections import defaultdict

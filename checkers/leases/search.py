@@ -1,4 +1,4 @@
-"""The engine for leases: a depth-first search like that of Wing and Gong, in which an expiry is one more move.
+"""The engine for leases: a depth-first search like Wing and Gong's, in which an expiry is one more move.
 
 A lease can expire once its deadline is no later than the return of every operation that is still to be linearized,
 because all of those operations must take effect after the expiry.
@@ -31,7 +31,7 @@ _PATIENCE_STEPS = 5_000
 
 
 class Witness(NamedTuple):
-    """A legal `order`. `expiries` has the call ranks of the operations that follow an expiry, if those are known."""
+    """A legal `order`. `expiries` has the call ranks of the operations that follow an expiry, if they are known."""
 
     order: Sequence[Operation]
     expiries: Collection[int] | None = None

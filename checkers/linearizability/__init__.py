@@ -1,1 +1,4 @@
-"""Linearizability checking. Start reading at `wing_gong`: every other engine is tested against it."""
+"""The linearizability checker. An *engine* is one of its algorithms, and `dispatch` chooses the engine for a history.
+
+Start reading at `wing_gong`, the simplest engine: every other engine is tested against it.
+"""

@@ -4,8 +4,8 @@ This applies to models with `overwrites`. Take a completed overwrite w such that
 overwrite or a read. Delete everything that returned before w was called, and all reads called before w returned.
 
 Proof that this preserves linearizability: take a linearization of the whole history. Omit the deleted operations, and
-the indeterminate ones that come before w, which need not have happened. Only overwrites remain before w, and those are
-legal in every state. w leads to the same state as before, and nothing after it has changed.
+the indeterminate operations that come before w, which need not have happened. Only overwrites remain before w, and
+overwrites are legal in every state. w leads to the same state as before, and nothing after it has changed.
 """
 
 from bisect import bisect_left

@@ -2,8 +2,8 @@
 
 A valid verdict requires a witness that was replayed against the model. An invalid verdict requires a counterexample
 that the Wing-Gong search has rejected. That does not verify the choice of the counterexample's operations: each engine
-and each deletion rule has its own proof that omitting the others is sound, and the fuzzers test those against brute
-force.
+and each deletion rule has its own proof that omitting the other operations is sound, and the fuzzers test the engines
+and the rules against brute force.
 """
 
 from bisect import bisect_left

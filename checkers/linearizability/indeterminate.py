@@ -34,7 +34,7 @@ def unfinished(result: Result, model: Model | str, meter: Meter | None = None) -
     `result` is what `check` returned for `model`. The operations are grouped by key, in call order.
 
     Finding out whether an operation took effect can require a search. If the search exceeds its budget, the answer for
-    that operation is "undecided". The harness uses `meter` to pass in its remaining budget; you can omit this argument.
+    that operation is "undecided". splitbrain uses `meter` to pass in its remaining budget; you can omit this argument.
     """
     model = wrap_model(get(model) if isinstance(model, str) else model)
     meter = meter or Meter(Budget())

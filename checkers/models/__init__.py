@@ -1,4 +1,7 @@
-"""The built-in models, and lookup by name: `from splitbrain.checkers import models`."""
+"""The built-in models, and their lookup by name: `from splitbrain.checkers import models`.
+
+A model is the sequential specification of a data type, such as a register or a queue. Start reading at `model`.
+"""
 
 from collections.abc import Callable, Mapping
 from functools import cache

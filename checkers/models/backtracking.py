@@ -14,7 +14,7 @@ Position = TypeVar("Position", bound=Hashable)
 class Progress(NamedTuple):
     """How far a linearization has come: of the first `called` operations, it lacks only the `pending` operations.
 
-    Each of these may come next, since it was called before `deadline`, the first of their returns.
+    Each pending operation may come next, since it was called before `deadline`, the first of their returns.
     """
 
     called: int = 0

@@ -3,7 +3,7 @@
 `lock` is held until its owner releases it. Acquiring it while another owner holds it is a violation.
 
 `reentrant-lock` also lets its holder acquire it again, and is free once each acquisition has been released. If no
-operation names an owner, `replies.owners` makes each process one.
+operation names an owner, `replies.owners` makes each process an owner.
 
 `fenced-lock` is held for at most one lease, and every `acquire` returns a fencing token. A holder whose lease has
 expired may still believe that it holds the lock. That is not a bug in the lock, since the protected resource rejects
@@ -12,7 +12,7 @@ older tokens (Kleppmann, "How to do distributed locking", 2016). So another owne
 - each token is greater than all earlier tokens, except that the holder may acquire the lock again and keep its token;
 - a `release` succeeds only for the owner who acquired the lock last, and only once for each acquisition of its token.
 
-Its owners are inferred like those of `reentrant-lock`.
+Its owners are inferred as for `reentrant-lock`.
 
 In all of them, an indeterminate `acquire` may hold the lock from its call onwards.
 """

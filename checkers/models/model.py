@@ -1,12 +1,12 @@
 """Models: the sequential specifications that histories are checked against.
 
-The semantics of a model are its initial state, its pure `step` function, `per_key` and `observes`; changing any of
-these can change a verdict. The other optional fields are hints: promises about the step function that make checks
-faster. A true hint does not change a verdict, but a false one can cause a wrong verdict.
+The semantics of a model are its initial state, its pure `step` function, `per_key` and `observes`; changing any of the
+four can change a verdict. The other optional fields are hints: promises about the step function that make checks
+faster. A true hint does not change a verdict, but a false hint can cause a wrong verdict.
 
 A step function receives values as they were recorded, with lists as tuples and sets as frozensets. It may read an
 operation's `f`, `key`, `value`, `result`, `echoed`, `status`, `version` and `actual`, and test whether its `error` is
-"mismatch". Operations that agree in all of these are treated as equivalent.
+"mismatch". Operations that agree in all of these fields are treated as equivalent.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -59,7 +59,7 @@ def _may_have_taken_effect(operation: Operation) -> bool:
 class Hints:
     """The optional fields of a model.
 
-    `per_key` and `observes` are semantics: they define which histories are valid. The others are hints, which the
+    `per_key` and `observes` are semantics: they define which histories are valid. The other fields are hints, which the
     author of the model promises to be true. A false hint can cause an error, a poor explanation or a wrong verdict.
     """
 

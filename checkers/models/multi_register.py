@@ -2,8 +2,8 @@
 
 A transaction is a list of micro-operations [r, name, value] and [w, name, value], where `read` and `write` may be
 spelled out, as in Knossos and Jepsen. It is atomic, and a read sees earlier writes of the same transaction. The result
-of a successful transaction holds the values that it read. There, null is a value: that of a register that holds null or
-was never written. Reads constrain nothing in an invocation, in an indeterminate transaction, or in a transaction
+of a successful transaction holds the values that it read. There, null is a value: it means that the register holds null
+or was never written. Reads constrain nothing in an invocation, in an indeterminate transaction, or in a transaction
 without a result.
 """
 

@@ -5,8 +5,8 @@ A version counts updates. A revision grows by any amount with each update, as st
 A read may report the version of the last update, or any later version that precedes the next update. The initial value
 has no version: a key that does not exist yet, or was deleted, may be reported with any version.
 
-After an `erase`, some stores count from the start, and others continue, with or without counting the erase. The next
-reply with a version shows where the count resumed.
+After an `erase`, some stores count from the start, and other stores continue, with or without counting the erase. The
+next reply with a version shows where the count resumed.
 """
 
 from collections import Counter, deque

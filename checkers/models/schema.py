@@ -32,7 +32,7 @@ class Field(NamedTuple):
 
 
 class Schema:
-    """The values in the operations of a data type. This base class suits one that returns what was written."""
+    """The values in the operations of a data type. This base class suits a type that returns what was written."""
 
     result_types: ClassVar[Mapping[str, tuple[str, ...]]] = {}
     """The allowed types of results, by operation, where they do not depend on the written values."""

@@ -1,1 +1,4 @@
-"""Checkers of the properties that `models.properties` promise. They read the history instead of searching it."""
+"""Checkers of promises that are weaker than linearizability, such as delivery by queues and eventual consistency.
+
+`models.properties` has their models. The checkers read the history instead of searching for a linearization.
+"""

@@ -3,7 +3,7 @@
 Final reads begin after the last update of their key, and are recorded as `final-read`. In a history without that name,
 a read is final if it is the last operation of its process on the key.
 
-A key may have several series of final reads, such as one before and one after a restart. An indeterminate update may
+A key may have several series of final reads, for example before and after a restart. An indeterminate update may
 take effect until the last series begins. That series has the last read of each process, unless the process crashed
 later, or a fault came between its read and the key's last.
 
@@ -64,7 +64,7 @@ class ClockExcuses(NamedTuple):
 class Replicated(NamedTuple):
     """The operations on one key. `history` has all keys.
 
-    `reads` are the successful ones. `final` and its subset `last_series` begin with the latest.
+    `reads` are the successful reads. `final` and its subset `last_series` begin with the latest.
     """
 
     history: History

@@ -1,8 +1,8 @@
 """Sort the operations of a history into the appends and polls of each log.
 
-There are two forms. In the plain one, an operation has a key, `append` returns an offset, and `poll` takes one. In that
-of Jepsen's and Maelstrom's `kafka` workloads, the value is a list of steps: [send key value], which returns as
-[send key [offset value]], and [poll], which returns as [poll {key [[offset value] ...]}].
+There are two forms. In the plain form, an operation has a key, `append` returns an offset, and `poll` takes an offset.
+In the form of Jepsen's and Maelstrom's `kafka` workloads, the value is a list of steps: [send key value], which returns
+as [send key [offset value]], and [poll], which returns as [poll {key [[offset value] ...]}].
 """
 
 from collections.abc import Sequence
@@ -45,7 +45,7 @@ class Append(Struct, gc=False):
 class Poll(Struct, gc=False):
     """The records that a poll returned from one log. Without records, it only sets the position of its consumer.
 
-    `start` is the offset at which it had to begin, if that is known: the one requested, or the position after the
+    `start` is the offset at which it had to begin, if that is known: the requested offset, or the position after the
     `previous` poll of its consumer. With `may_be_rewound`, the next poll may instead begin at the first record of the
     log, since the file does not show whether an `assign` in between had `:seek-to-beginning?`.
     """

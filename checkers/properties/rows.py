@@ -1,4 +1,4 @@
-"""The operations of a history in a form that is cheap to build, for checkers that visit each one once."""
+"""The operations of a history in a form that is cheap to build, for checkers that visit each operation once."""
 
 from array import array
 from collections.abc import Iterator

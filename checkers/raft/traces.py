@@ -31,7 +31,7 @@ _ALWAYS_VALIDATED = frozenset({"vote", "config"})
 
 
 class TraceError(Exception):
-    """A trace that is missing or damaged; the message says which one, and where."""
+    """A trace that is missing or damaged; the message says which trace, and where."""
 
 
 class Record(msgspec.Struct, gc=False, kw_only=True):

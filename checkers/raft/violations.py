@@ -1,4 +1,4 @@
-"""The violations that the rules can find: the invariant that each one breaks, and its message.
+"""The violations that the rules can find: the invariant that each violation breaks, and its message.
 
 A finding's `rule` is part of the signature that identifies a failure across versions. Baselines store it, so it must
 never change. The sentence may.

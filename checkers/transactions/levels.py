@@ -1,7 +1,7 @@
 """The isolation levels, each defined by the cycles that it forbids (Adya, 1999), and the names of cycles.
 
 `--isolation` accepts our levels, Elle's other names for them, and the rest of Elle's levels. The names, and which level
-implies which, are those of `elle.consistency-model`.
+implies which, come from `elle.consistency-model`.
 """
 
 from collections.abc import Callable, Sequence

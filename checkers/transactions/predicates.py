@@ -1,7 +1,7 @@
 """Reduce inserts and selects to lists, and word the proofs in terms of the recorded steps.
 
 Each row is a list of its own, to which its insert appends. A select reads every row that anyone may have inserted into
-its group. No row is inserted twice or deleted, so an absent row can only be one that has not been inserted yet.
+its group. No row is inserted twice or deleted, so an absent row can only be a row that has not been inserted yet.
 
 A read of each absent row would take quadratic time. So the rows of a group are the leaves of a tree, whose inner nodes
 are called blocks. A block is a list too: an insert appends to every block above its row, and a select that misses a

@@ -1,9 +1,10 @@
 """Check that a transaction that observes one write of another observes all of them. No search is needed.
 
-At read-atomic this applies to all its reads, and at monotonic-atomic-view to those that follow the observation. Such a
-read must return the other transaction's version of its key, or a later one. The order of a list's versions is known, so
-a read either does or does not. For registers, each such read orders two writes, and these orders must not form a cycle
-with the wr dependencies (Biswas and Enea, "On the Complexity of Checking Transactional Consistency", 2019).
+At read-atomic this applies to all its reads, and at monotonic-atomic-view to the reads that follow the observation.
+Such a read must return the other transaction's version of its key, or a later one. The order of a list's versions is
+known, so a read either does or does not. For registers, each such read orders two writes, and these orders must not
+form a cycle with the wr dependencies (Biswas and Enea, "On the Complexity of Checking Transactional Consistency",
+2019).
 
 The history must satisfy read-committed.
 """

@@ -1,14 +1,14 @@
-"""Deadlines for splitbrain's own work, which tell a peer that is stuck from one that is slow on a busy machine.
+"""Deadlines for splitbrain's own work, which tell a peer that is stuck from a slow peer on a busy machine.
 
 A `Deadline` counts only the time in which nothing seems to progress. What shows progress depends on the peer:
 
     a process on this machine        Deadline(10, watch_process(pid))    time does not count while it wants to run
-    one that gives signs of life     Deadline(10, ignore_load)           each sign calls `renew`
+    a peer with signs of life        Deadline(10, ignore_load)           each sign calls `renew`
     anything else                    Deadline(10)                        time is divided by the machine's load
 
-A peer that spins looks like one that progresses, so every deadline also has an absolute bound.
+A peer that spins looks like a peer that progresses, so every deadline also has an absolute bound.
 
-Never use this for a timeout of the system under test. Those are part of the verdict, and count plain seconds.
+Never use this for a timeout of the system under test. Such timeouts are part of the verdict, and count plain seconds.
 """
 
 from __future__ import annotations

@@ -16,8 +16,8 @@ _PERIOD_S = 1.0
 class Heartbeat:
     """A heartbeat that watches the thread that creates it.
 
-    A thread that is blocked, as on a frozen file system, gets no beats. One that polls a `Deadline` does, so the
-    harness waits for that deadline's more precise error.
+    A thread that is blocked, as on a frozen file system, gets no beats. A thread that polls a `Deadline` does get
+    beats, so the harness waits for that deadline's more precise error.
     """
 
     def __init__(self, descriptor: int) -> None:

@@ -1,4 +1,4 @@
-"""Create and enter mount namespaces, and make a mount visible in another one. Functions raise OSError."""
+"""Create and enter mount namespaces, and make a mount visible in another namespace. Functions raise OSError."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Find the files outside a node's data directory that hold its data, and that a power failure therefore spares.
 
 Logs and temporary files change with every update too. But only data is read back after a restart. So there are three
-steps: `mark` while the node serves, `watch` the files that have changed since once it is down, and `find` those of them
-that it reads when it is up again.
+steps: `mark` while the node serves, `watch` the files that have changed since once it is down, and `find` the watched
+files that it reads when it is up again.
 """
 
 from __future__ import annotations

@@ -1,1 +1,4 @@
-"""Record what a run breaks, so that it can be healed even after the harness was killed."""
+"""Cleanup after a run that was killed.
+
+A run records its resources and its active faults in the `undo_log`, and `heal` removes whatever that log still lists.
+"""

@@ -19,7 +19,7 @@ from splitbrain.harness.safety.escape import short
 class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
     """The exception that a client raises if the operation certainly did not take effect.
 
-    The message is a short error code, such as the one that the system under test returned.
+    The message is a short error code, such as the code that the system under test returned.
     """
 
 
@@ -62,7 +62,7 @@ GROWING = "growing"
 class Versioned(NamedTuple):
     """A value with the version of its register, which grows with each update.
 
-    Histories with versions reveal far more violations than those with bare values.
+    Histories with versions reveal far more violations than histories with bare values.
     """
 
     value: object

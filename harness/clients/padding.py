@@ -1,4 +1,4 @@
-"""Store the small integers of a history as strings of many sizes, and recognize those that come back damaged.
+"""Store the small integers of a history as strings of many sizes, and recognize strings that come back damaged.
 
 17003 becomes `v17003x` and some hexadecimal digits, which no protocol has to escape. The size and the digits follow
 from the integer alone, so a shrunk run writes the same strings. The digits do not repeat, so a misplaced block shows.

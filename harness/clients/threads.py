@@ -163,7 +163,8 @@ class Reply:
 class ReplyTimer:
     """A timer that times out one reply at a time.
 
-    Nearly all replies arrive in time, so they share a timer, which is set again only if one is awaited when it fires.
+    Nearly all replies arrive in time, so they share a timer, which is set again only if a reply is awaited when it
+    fires.
     """
 
     def __init__(self) -> None:

@@ -99,7 +99,7 @@ class UserClient:
 
     An exception of one of the `definite` types proves that the operation did not take effect. Any other exception, or a
     timeout, leaves it indeterminate. The object may then be out of sync with its node, so the next call creates a new
-    one.
+    object.
     """
 
     def __init__(

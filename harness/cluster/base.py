@@ -76,7 +76,12 @@ class ClusterObservation(msgspec.Struct, frozen=True):
 
 
 class Cluster(LiveNodes):
-    """The live nodes with their members, damaged nodes, helpers and custom faults. Each run has one."""
+    """A running cluster: an adapter's system on the nodes of an environment.
+
+    Faults and the phases of a run act on the nodes through this class. It forms the cluster, observes the nodes, and
+    waits until they are healthy. Its attributes track the members, the damaged nodes, the helpers and the custom
+    faults.
+    """
 
     def __init__(self, environment: Environment, system: System) -> None:
         super().__init__(environment, system)

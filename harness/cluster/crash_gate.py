@@ -1,7 +1,7 @@
 """Keep an operator's action from starting or wiping nodes while a crash interrupts it.
 
 Faults normally never share a node. But a crash may hit the nodes of an action that runs in the background. An upgrade
-would then take the kill for the end of the old version, and start the new one in the middle of the power failure.
+would then take the kill for the end of the old version, and start the new version in the middle of the power failure.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ _POLL_S = 0.05
 
 
 class Calls(Struct):
-    """The calls of a custom fault at one node. `last_error` is that of the last call that was skipped or has failed."""
+    """The calls of a custom fault at one node. `last_error` comes from the last call that was skipped or has failed."""
 
     worked: int = 0
     skipped: int = 0

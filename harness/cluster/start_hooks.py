@@ -25,7 +25,7 @@ _POLL_S = 0.1
 
 @dataclass
 class _Start:
-    """The calls for one start of a node. `error` is that of the last call that has ended."""
+    """The calls for one start of a node. `error` comes from the last call that has ended."""
 
     number: int
     has_succeeded: bool = False

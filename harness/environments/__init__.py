@@ -1,4 +1,7 @@
-"""The registry of environments, which provide the machines on which nodes run."""
+"""The environments, which provide the machines on which nodes run, and their registry.
+
+`base` defines the interface. `sim` has the simulators, and `real` has what `local`, `docker` and `ssh` share.
+"""
 
 from __future__ import annotations
 

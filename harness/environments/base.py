@@ -9,8 +9,9 @@
     Helpers       services that nodes use   faults, if the system has helpers
     Deployment    a project's own start     the runner, if a team's own project is tested
 
-The first two are in `nodes.runtime`. Most extend `Runtime`, because any interaction with a node involves waiting.
-Code takes the smallest interface that it needs; only the runner and the live cluster take an `Environment`.
+`Runtime` and `Connections` are in `nodes.runtime`. Most interfaces extend `Runtime`, because any interaction with a
+node involves waiting. Code takes the smallest interface that it needs; only the runner and the live cluster take an
+`Environment`.
 
 The suite in tests/conformance runs against every implementation.
 """
@@ -87,16 +88,16 @@ class NodeObservation(msgspec.Struct, frozen=True):
 
 
 class Obstacle(NamedTuple):
-    """Why even a correct cluster may not have served since that time."""
+    """A reason why even a correct cluster may not have served its clients since a given time."""
 
     reason: str
     since_ns: int = 0
 
 
 class Doubt(NamedTuple):
-    """Why the clients of even a correct system may get wrong answers or none.
+    """A reason why the clients of even a correct system may get wrong answers or no answers.
 
-    If it `reaches_nodes`, the nodes may fail.
+    If `reaches_nodes` is set, the nodes may fail for that reason too.
     """
 
     reason: str
@@ -460,7 +461,7 @@ class Machines(Runtime):
 
 
 class Programs(ABC):
-    """What is possible only if the nodes are programs with files. Every action may raise `EnvironmentFailure`."""
+    """The actions that are possible only if the nodes are programs with files. Each may raise `EnvironmentFailure`."""
 
     crashes: CrashRecorder
     upgrade_timeout_s = 30.0
@@ -520,7 +521,7 @@ class Programs(ABC):
 
 
 class Deployment(ABC):
-    """What applies only if the nodes are services of a team's project, which has other services too: the helpers."""
+    """The interface of an environment whose nodes are services of a team's project. The other services are helpers."""
 
     @abstractmethod
     def take_startup_exits(self) -> Sequence[tuple[Node, ProcessExit]]:
@@ -543,7 +544,11 @@ class Deployment(ABC):
 
 
 class Environment(Machines, FaultActions, Connections):
-    """Where nodes run. Create one for each run; `setup` and `teardown` bracket its use."""
+    """The place where the nodes of a test run, such as the simulator, containers or SSH hosts.
+
+    An environment starts and observes the nodes, connects clients to them, and provides the primitives from which
+    faults are made. Create a new environment for each run. Call `setup` before using it, and `teardown` afterwards.
+    """
 
     capabilities = frozenset(Capability) - {Capability.PACKET_REPLAY, Capability.LINK}
     images: Mapping[str, str] = {}

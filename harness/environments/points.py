@@ -24,7 +24,7 @@ class Point(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `path` is the real path below `node.data`, or the real request to a helper.
 
-    The `context` is None in runs that were stored without one.
+    The `context` is None in runs that were stored without contexts.
     """
 
     node: str

@@ -1,8 +1,9 @@
 """Draw the steps of a round, an *episode*. They know nothing about the system but its `Situation`.
 
-An episode for crash points provokes the activity in which rare file operations occur, and crashes a node at one.
+An episode for crash points provokes the activity in which rare file operations occur, and crashes a node at such an
+operation.
 
-The steps are those of a scenario (docs/scenarios.md). In them, the role `source` is the node that ended the last wait,
+The steps have the syntax of a scenario (docs/scenarios.md). In them, `source` is the node that ended the last wait,
 by reaching a point or by becoming the leader. Pauses are drawn from widely spaced values, since the timeouts of the
 system are unknown. The order of the draws must not change, or a failed point would be retried with other steps.
 """
@@ -65,8 +66,8 @@ class Episodes(Struct, frozen=True):
     """The episodes that are possible in a situation. Each method returns the steps of an episode.
 
     `patience_s` bounds a wait for the cluster. `power_failures` has the items that lose power, by kind, and
-    `data_losses` those of `wipe` and `damage`. `restart_s` is how long a node takes to restart, once that is known.
-    `guess_s` is how long to wait during service for a point that may not exist.
+    `data_losses` has the items of `wipe` and `damage`. `restart_s` is how long a node takes to restart, once that is
+    known. `guess_s` is how long to wait during service for a point that may not exist.
     """
 
     situation: Situation

@@ -1,8 +1,8 @@
 """Choose the crash point and the kind of crash for the next episode. This module does no I/O.
 
-There is no learning phase: a node is held at the first point that matches a pattern and is not skipped, even at one
+There is no learning phase: a node is held at the first point that matches a pattern and is not skipped, even at a point
 that no run has seen before. Points and kinds of crash are swept together, since a power failure may undo the very
-operation that a kill would expose. An I/O error counts as a kind of crash here. Its point is the one before the call
+operation that a kill would expose. An I/O error counts as a kind of crash here. Its point lies before the call
 that fails. The outcomes of requests to helpers are counted like crashes too, but `explore.requests` chooses them.
 
 Every point is tried once first. The sweep then returns to renames, deletions and truncations, and after that to the
@@ -89,7 +89,7 @@ CRASH_TARGETS: Final = rf"^(?!{BEFORE} \S+: )(?!.*{re.escape(READ_MARK)}$)"
 class _Cost(NamedTuple):
     """The pair of a point and a kind of crash with the lowest cost is tried next.
 
-    A point that has been tried, or has failed, is deferred until all others were tried. The amount is its rank at
+    A point that has been tried, or has failed, is deferred until all other points were tried. The amount is its rank at
     first, and grows with each try.
     """
 
@@ -161,11 +161,11 @@ class Aim(Struct, frozen=True):
 
 
 class FailedPoint(Struct, frozen=True):
-    """A crash after which a run failed. `seed` and `campaign` are those of the latest such run.
+    """A crash after which a run failed. `seed` and `campaign` identify the latest such run.
 
-    A run with stress settings or many keys may reach points that others cannot. `passes` counts the retries that have
-    not failed. A failure that was stored without a `context` is retried in any. `rules` are those that the run broke
-    (`run.rounds.retries`); earlier releases did not store them.
+    A run with stress settings or many keys may reach points that other runs cannot. `passes` counts the retries that
+    have not failed. A failure that was stored without a `context` is retried in any context. `rules` are the rules that
+    the run broke (`run.rounds.retries`); earlier releases did not store them.
     """
 
     profile: str
@@ -206,7 +206,7 @@ def name_sweep(profile: str, action: str | None) -> str:
 class Sweep(Struct):
     """What is known about the points of one system.
 
-    An *activity* is a profile together with whether stress settings are on and keys are preloaded, since all these
+    An *activity* is a profile together with whether stress settings are on and keys are preloaded, since all three
     decide which points occur.
 
     - `hits`: the number of crashes, by profile, point and kind.

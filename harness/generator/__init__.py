@@ -1,4 +1,7 @@
-"""Generators: pure descriptions of which operations to perform, on which thread and when. See `combinators`."""
+"""Generators, which describe which operations to perform, on which thread and when.
+
+`combinators` has the interface and the building blocks, and `interpreter` applies Jepsen's rules for threads.
+"""
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.generator.combinators import (

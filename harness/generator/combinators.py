@@ -34,18 +34,18 @@ Step = tuple[Answer, "Generator"]
 class Generator(Protocol):
     """An immutable value that decides which operation to invoke next, on which thread and when.
 
-    The harness calls `next` to ask for an operation. A generator that has no operation ready has three choices:
+    splitbrain calls `next` to ask for an operation. A generator that has no operation ready has three choices:
 
     - Answer `Later(time_ns)`, to be asked again at that time.
     - Answer PENDING, to be asked again after the next invocation or completion. A generator must use PENDING if it
       waits for anything other than the clock.
-    - Return None, to say that it is exhausted. The harness may ask again while operations are in flight, and the
+    - Return None, to say that it is exhausted. splitbrain may ask again while operations are in flight, and the
       generator must then return None again.
     """
 
     def next(self, context: Context) -> Step | None:
-        """Tell the harness what to do next, by returning a pair `(answer, generator)`. The returned generator replaces
-        this one. Return None if there are no more operations.
+        """Tell splitbrain what to do next, by returning a pair `(answer, generator)`. The returned generator replaces
+        this generator. Return None if there are no more operations.
 
         There are three possible answers. `context.invocation(...)` starts an operation now. `Later` waits until a given
         time. PENDING waits for the next invocation or completion.
@@ -113,7 +113,7 @@ class Calls(_Stateless, frozen=True):
 
 
 class Sequential(Struct, frozen=True):
-    """One generator after the other: each begins when the one before it is exhausted."""
+    """One generator after the other: each begins when the previous generator is exhausted."""
 
     generators: tuple[Generator, ...]
 
@@ -211,7 +211,7 @@ class FlipFlop(Struct, frozen=True):
 
 
 class Mix(Struct, frozen=True):
-    """A generator that mixes several others (Jepsen `mix`).
+    """A generator that mixes several generators (Jepsen `mix`).
 
     It takes each operation from one of the generators, chosen at random with equal probability.
     """
@@ -235,9 +235,9 @@ class Mix(Struct, frozen=True):
 
 
 class AnyOf(Struct, frozen=True):
-    """A generator that merges several others (Jepsen `any`).
+    """A generator that merges several generators (Jepsen `any`).
 
-    It takes the next operation from whichever generator has one ready, at random if several do.
+    It takes the next operation from whichever generator has an operation ready, at random if several are ready.
     """
 
     generators: tuple[Generator, ...]
@@ -351,7 +351,7 @@ _UNTIL_POLL_NS = 250_000_000
 class Until(Struct, frozen=True):
     """A generator that runs another until `is_over()` returns true. From then on, `is_over()` must always return true.
 
-    Unlike other generators, this one is not pure, because it depends on outside state.
+    Unlike other generators, `Until` is not pure, because it depends on outside state.
     """
 
     is_over: Callable[[], bool]
@@ -396,8 +396,8 @@ class Stagger(Struct, frozen=True):
     Each gap is uniformly distributed between `least * seconds` and `(2 - least) * seconds`. So `least=0` behaves like
     Jepsen's `stagger`, and `least=1` gives equal gaps, like Jepsen's `delay`.
 
-    `together` is the fraction of operations that follow the previous one without a gap, to create contention. The other
-    gaps grow to keep the average gap at `seconds`.
+    `together` is the fraction of operations that follow the previous operation without a gap, to create contention. The
+    other gaps grow to keep the average gap at `seconds`.
 
     `next_ns` is internal state; do not pass it.
     """

@@ -51,7 +51,10 @@ NextStep = Event | Later | Wait | Done
 
 
 class Interpreter:
-    """The state of a test's threads. It follows from the calls and the random streams alone."""
+    """The interpreter of a generator, which tracks the state of a test's threads.
+
+    The state follows from the calls of its methods and from the random streams alone.
+    """
 
     def __init__(self, workers: int, streams: Mapping[str, Random]) -> None:
         self._workers = workers

@@ -46,12 +46,12 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     - `asked` holds the requested options, such as `{"target": "leader"}` for a kill or `{"shape": "bridge"}` for a
       partition, including any numeric parameters.
     - `resolved` says exactly what to inject, such as which nodes to kill. In a recorded schedule, it holds what was
-      actually injected. Leave it as None to let the harness choose the nodes when the fault begins.
-    - `lasting` marks a persistent fault. Such a fault begins after all others have ended, and the cluster must recover
-      while the fault is still active.
-    - `context` is a pattern for the context of the crash point in `asked["at"]`. None matches any.
+      actually injected. Leave it as None to let splitbrain choose the nodes when the fault begins.
+    - `lasting` marks a persistent fault. Such a fault begins after all other faults have ended, and the cluster must
+      recover while the fault is still active.
+    - `context` is a pattern for the context of the crash point in `asked["at"]`. None matches any context.
 
-    The two fields below describe the whole run rather than one fault. The harness sets them in the first `FaultWindow`
+    The two fields below describe the whole run rather than one fault. splitbrain sets them in the first `FaultWindow`
     of a recorded schedule, such as `Run.schedule`. You can omit them from a schedule that you write.
 
     - `overtime_ns` is how long clients kept running after the time limit, to give the faults more time.

@@ -1,7 +1,7 @@
 """The base classes of faults.
 
-A `Fault` is the symbolic request of a test, such as `kill:leader`. Given the current state of the cluster, it resolves
-to an `Injection` (`nemesis.injection`), which names concrete nodes.
+A `Fault` is a fault as a test names it, such as `kill:leader`. The code calls that description a *request*. Given the
+current state of the cluster, a `Fault` resolves to an `Injection` (`nemesis.injection`), which names concrete nodes.
 """
 
 from __future__ import annotations
@@ -56,9 +56,9 @@ class About(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct):
-    """The base class of faults.
+    """A fault as a test names it, before its nodes are chosen. `resolve` chooses the nodes, and returns an `Injection`.
 
-    A subclass is a type of fault (a Jepsen nemesis package); an instance is a request for one such fault.
+    A subclass is a type of fault, like a nemesis package in Jepsen. An instance describes a single fault of that type.
 
     The fields of a subclass are the keys of its `choices` and `parameters`. A fault may have several variants, which
     its `kind` choice selects: `disk:slow`, `disk:full`.
@@ -238,7 +238,7 @@ class NodeFault(Fault, frozen=True, kw_only=True):
 
 
 class OutageFault(NodeFault, frozen=True, kw_only=True):
-    """A fault that takes its nodes out of service and leaves the others alone."""
+    """A fault that takes its nodes out of service and leaves the other nodes alone."""
 
     holds_nodes = True
 

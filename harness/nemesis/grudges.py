@@ -1,6 +1,6 @@
 """Grudges: the shapes of partitions, as pure functions from nodes to a `Grudge` (destination -> sources dropped).
 
-Most are those of `jepsen.nemesis` and `jepsen.nemesis.combined`.
+Most grudges come from `jepsen.nemesis` and `jepsen.nemesis.combined`.
 """
 
 from __future__ import annotations

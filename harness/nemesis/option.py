@@ -45,12 +45,12 @@ _QUOTED_PATTERN = rf"\b(?:{ON}|{AT})=/(?:\\.|[^/\\])*/(?=[,:]|\s*$)"
 
 
 class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One type of fault in a test. `given` holds the user's options; the others are chosen at random for each
+    """One type of fault in a test. `given` holds the user's options; the other options are chosen at random for each
     injection.
 
     `interval_s` is the mean time between injections. `named` is False for faults selected by `all`, which are skipped
     where they are not possible. A `lasting` (persistent) fault is injected once, at the end of the run, and stays
-    active while all others are healed.
+    active while all other faults are healed.
     """
 
     name: str

@@ -69,11 +69,11 @@ class _TimeoutError(_StepFailedError):
 
 
 class Script(Struct, frozen=True):
-    """The steps of a round. If `is_watched`, the first one's watch has begun.
+    """The steps of a round. If `is_watched`, the first step's watch has begun.
 
-    The last wait for a point passes by the `skipped` ones, and by others in their `skipped_contexts`. If it
-    `is_episode`, a wait for an update is prompt, and under a fault it ends once a node has exited by itself. Other
-    scenarios must keep their timing in the simulator.
+    The last wait for a point passes by the `skipped` points, and by other points in their `skipped_contexts`. If the
+    script `is_episode`, a wait for an update is prompt, and under a fault it ends once a node has exited by itself.
+    Other scenarios must keep their timing in the simulator.
 
     `substitutes` has, by the index of a wait, the contexts that it accepts in place of its own. `condition` names the
     condition of an episode. The faults `without_proof` serve only as conditions, and are not prolonged for evidence.
@@ -117,8 +117,9 @@ class Miss(Struct, frozen=True):
 class Played(Struct):
     """What became of a script. `problem` says why a step failed.
 
-    `steps` repeat the round: they wait for exactly the points that were reached, and end before one that was not.
-    `point` is the last at which a fault was injected. `passed` has all points that the last wait for one saw.
+    `steps` repeat the round: they wait for exactly the points that were reached, and end before a point that was not
+    reached. `point` is the last point at which a fault was injected. `passed` has all points that the last wait for a
+    point saw.
     """
 
     steps: list[Step] = []
@@ -151,7 +152,7 @@ class Updates(Struct, frozen=True):
 class ScenarioPlayer:
     """A player of scripts, until `close` is called. Once `is_cancelled()` is true, no further step begins.
 
-    `patterns` are those of all log lines that a step may wait for. `find_fault` returns the fault of a `start` step.
+    `patterns` match all log lines that a step may wait for. `find_fault` returns the fault of a `start` step.
     `recovery_s` is the recovery timeout. If the player `notices_exits`, it does not wait for nodes that are gone.
     """
 

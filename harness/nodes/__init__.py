@@ -1,1 +1,1 @@
-"""What adapters, clients and environments all know of nodes: where they are, and how to wait for and reach them."""
+"""The notions that adapters, clients and environments share: where a node is, and how to wait for it and reach it."""

@@ -1,6 +1,6 @@
 """The optional libraries whose other versions would give wrong results, and not just an error.
 
-pyproject.toml has the same limits. They bind only those who install the extra, and a machine may have its own version.
+pyproject.toml has the same limits. They bind only users who install the extra, and a machine may have its own version.
 """
 
 from __future__ import annotations

@@ -70,7 +70,7 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
 
     @property
     def probe_port(self) -> int:
-        """The UDP port on which the node's agent receives test packets from other nodes. Only the harness uses it."""
+        """The UDP port on which the node's agent receives test packets from other nodes. Only splitbrain uses it."""
         return SERVICE_PORT + 1
 
     @property
@@ -97,7 +97,7 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
     def clock(self) -> str:
         """A JSON file, `{"offset_ms": 0, "rate": 1.0}`, that says how the node's clock should be skewed.
 
-        The harness replaces the file atomically when it changes the clock.
+        splitbrain replaces the file atomically when it changes the clock.
         """
         return f"{self.directory}/clock.json"
 
@@ -105,7 +105,7 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
     def disk(self) -> str:
         """A JSON file, `{"sync_error": true}` for instance, that says which disk faults the node should simulate.
 
-        The harness replaces the file when those faults change.
+        splitbrain replaces the file when those faults change.
         """
         return f"{self.directory}/disk.json"
 

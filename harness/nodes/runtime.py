@@ -1,7 +1,7 @@
 """Time, tasks and connections: all that adapters and clients need of an environment.
 
 They are plain coroutines that await only what a `Runtime` provides. So the same code runs on asyncio against real nodes
-and on virtual time against simulated ones, like httpcore with its `_backends/base.py`.
+and on virtual time against simulated nodes, like httpcore with its `_backends/base.py`.
 """
 
 from __future__ import annotations
@@ -161,7 +161,7 @@ class Connections(Runtime):
 
 
 class Forwarding(ABC):
-    """What applies only if connections to a node may pass through a forwarder, as those to a published port do.
+    """What applies only if connections to a node may pass through a forwarder, as with a published port.
 
     A forwarder accepts every connection, even if the node does not listen.
     """

@@ -180,7 +180,7 @@ class Loss(Struct, frozen=True):
     """What one node had not synced.
 
     `files` has the lost bytes by path, and `names` the directory operations that were undone. The `more_` fields count
-    those that are not listed.
+    the files and names that are not listed.
     """
 
     bytes: Count

@@ -1,11 +1,11 @@
-"""Look at every copy of the data: read the keys under each leader, restart all nodes, and read under each again.
+"""Read every node's copy of the data: read under each leader, restart all nodes, and read under each leader again.
 
 An examination sees only the copy that answers. If reads are forwarded, a follower's copy shows only when it leads, and
 what a node has on its disk shows only after a restart. The order matters, since a promotion or a restart may repair a
 damaged copy, and an update hides a damaged key. `FinalPhase.examine_every_copy` puts the steps in order.
 
-The *closing faults* that this needs are marked as such in the history. They are a means of looking, and so do not count
-as faults that the run has tested. Schedules leave them out: a replay injects its own (`Test.closing_faults`).
+The *closing faults* that this needs are marked as such in the history. They only serve to reach the copies, and so do
+not count as faults that the run has tested. Schedules leave them out: a replay injects its own (`Test.closing_faults`).
 """
 
 from __future__ import annotations

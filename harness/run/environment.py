@@ -1,6 +1,6 @@
-"""Choose and create the environment of a run: the named one, or the most realistic one that this machine supports.
+"""Choose and create the environment of a run. The default is the most realistic environment that works here.
 
-Environments are imported on first use, so that a short simulation does not pay for importing the others.
+Environments are imported on first use, so that a short simulation does not pay for importing all environments.
 """
 
 from __future__ import annotations

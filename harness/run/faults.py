@@ -1,4 +1,4 @@
-"""Select the faults of a test that its system and its environment allow, and say why the others are skipped."""
+"""Select the faults of a test that its system and its environment allow, and say why any fault is skipped."""
 
 from __future__ import annotations
 

@@ -41,9 +41,10 @@ _MAX_CHECKED_EVENTS = 20_000
 
 
 class FinalPhase:
-    """The final phase of the rounds on one cluster. `run.phases` and the source of the rounds put its steps in order.
+    """The steps that follow the faults of a round, on one cluster: healing, examinations and the adapter's checks.
 
-    The result of each examination is appended to the observations.
+    An *examination* checks whether the cluster has recovered (`run.recovery`), and its result is appended to the
+    observations. `run.phases` and the source of the rounds put the steps in order.
     """
 
     def __init__(self, session: Session, actors: Actors, closing_faults: Sequence[str] = ()) -> None:

@@ -1,9 +1,9 @@
-"""The phases of a run, in order. Start reading the harness here.
+"""The phases of a run, in order. Start reading the package `harness` here.
 
-Every test is a series of rounds. In a round, clients work while faults are injected, the faults are healed, and the
-cluster is examined. Random faults and schedules are a single round. A `RoundSource` supplies what differs between the
-kinds of test (`run.rounds`), and `run.recovery` decides whether the cluster has recovered. A test that
-crashes first starts needs a new cluster for each crash, so `run.runner` repeats all these phases (`run.series`).
+Every test is a series of *rounds*. In a round, clients work while faults are injected, the faults are healed, and the
+cluster is *examined*: `run.recovery` decides whether it has recovered. Random faults and schedules are a single round.
+A `RoundSource` supplies what differs between the kinds of test (`run.rounds`). A test that crashes first starts needs a
+new cluster for each crash, so `run.runner` then repeats all phases (`run.series`).
 
 The phases record a history, and *observations*: what the history does not show, such as the exits of nodes and the
 result of each examination. Afterwards, `run.runner` derives the verdict from both.
@@ -60,7 +60,7 @@ async def run_phases(session: Session, source: RoundSource) -> None:
 
 
 async def _play_rounds(session: Session, source: RoundSource, actors: Actors, final_phase: FinalPhase) -> None:
-    """Play rounds until one fails or the source has no more, and then run the source's closing steps."""
+    """Play rounds until a round fails or the source has no more, and then run the source's closing steps."""
     with closing(source):
         while True:
             await source.play_round(actors)  # clients work while the nemesis injects faults
@@ -74,6 +74,6 @@ async def _play_rounds(session: Session, source: RoundSource, actors: Actors, fi
                 break
             session.begin_next_round()
 
-    for step in source.list_closing_steps(final_phase):  # such as one more restart, or a look at every copy
+    for step in source.list_closing_steps(final_phase):  # such as one more restart, or reading every node's copy
         await step(final_phase)
     await final_phase.examine_spared_keys()

@@ -34,7 +34,11 @@ from splitbrain.harness.workloads.pace import Pace
 
 
 class Session:
-    """One cluster of a test, from set-up to teardown, with its history and the observations made so far."""
+    """The state that the phases of a run share while a cluster exists, from its set-up to its teardown.
+
+    It holds the test, the cluster, the workload, the history and the observations made so far. A run has one session
+    for each cluster, and only a run that crashes first starts has several clusters.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The interface of environments that enclose a whole run of another one, with the harness, to make it repeatable."""
+"""The interface of environments that enclose a whole run, including splitbrain, to make it repeatable."""
 
 from __future__ import annotations
 

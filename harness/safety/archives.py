@@ -1,8 +1,8 @@
 """Decide whether a stored archive of a node's data is complete, and safe for `tar` to unpack, even as root.
 
-`tarfile` and `tar` disagree about unusual headers, so a member could hide from the one and be unpacked by the other.
-`tarfile` also reads headers of any size, and takes a damaged one for the end. So this module walks the blocks itself,
-and accepts little more than what `agent.crash_data` writes.
+`tarfile` and `tar` disagree about unusual headers, so a member could hide from `tarfile` and be unpacked by `tar`.
+`tarfile` also reads headers of any size, and takes a damaged header for the end. So this module walks the blocks
+itself, and accepts little more than what `agent.crash_data` writes.
 """
 
 from __future__ import annotations

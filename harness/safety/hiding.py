@@ -40,7 +40,7 @@ class Replacement(NamedTuple):
 
 
 class Secrets:
-    """The secrets to hide: these values, and whatever a text itself calls a password or the like."""
+    """The secrets to hide: the given values, and whatever a text itself calls a password or the like."""
 
     def __init__(self, values: Iterable[Value] = ()) -> None:
         self.values = list(values)

@@ -6,6 +6,6 @@ the other modules here. Both end in a `shrunk_run` and a `comparison` with the o
     original -> search -> candidates, variants -> pool -> attempt -> summary
 
 `search` decides what to try next. `candidates` generates short tests from the recorded faults, and `variants` makes a
-failing test smaller; both are pure. `attempt` runs and checks one candidate, and `pool` runs attempts in parallel
-within the CPU budget. `cpu_limit` counts the CPU time of users' programs.
+failing test smaller; both modules are pure. `attempt` runs and checks one candidate, and `pool` runs attempts in
+parallel within the CPU budget. `cpu_limit` counts the CPU time of users' programs.
 """

@@ -37,7 +37,7 @@ _MAX_OPERATIONS_WITHOUT_MUTANT = 60
 class Target(msgspec.Struct, frozen=True):
     """The failure to preserve: the same check and rule, and optionally the same shape. Other checks may fail too.
 
-    Data that a crash has lost may show as a violation of another rule each time. These `alike_rules` count too, if
+    Data that a crash has lost may show as a violation of another rule each time. The `alike_rules` count too, if
     the counterexample begins before a fault and ends after it.
     """
 

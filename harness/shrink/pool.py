@@ -1,6 +1,6 @@
 """A pool of processes that run candidates, with accounting of their CPU time.
 
-The kernel kills a process whose candidate exceeds its CPU budget, so neither a slow run nor a hung one can overrun the
+The kernel kills a process whose candidate exceeds its CPU budget, so neither a slow run nor a hung run can overrun the
 total budget. A candidate with simulated programs is interrupted instead (`cpu_limit`).
 """
 

@@ -3,7 +3,7 @@
     cluster      the small cluster and the clients that the steps share
     clients      the steps that call client methods
     definite     the advice for a client that reports refused connections as indeterminate
-    competition  a short run without faults, for one of these steps
+    competition  a short run without faults, for a step in `clients`
     nodes        the steps that start, kill and pause nodes, and check where they write
     start_hook   the step for the adapter's `after_start`
     stress       the step that repeats a few steps on clusters with the stress settings

@@ -1,7 +1,7 @@
 """The code of the smoke test that calls the adapter, and so must run wherever `Connections.call_adapter` runs code.
 
 For simulated programs that is another process, from which exceptions arrive without their tracebacks and causes. So
-whatever a step needs from those is extracted here.
+whatever a step needs from a traceback or a cause is extracted here.
 """
 
 from __future__ import annotations

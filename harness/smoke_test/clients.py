@@ -1,4 +1,4 @@
-"""The smoke test steps that call client methods. Only the last one injects a fault."""
+"""The smoke test steps that call client methods. Only the last step injects a fault."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The smoke test steps that start, kill and pause nodes, and inspect their ports and their data.
 
 Local and simulated nodes share this machine's disk. If they write to the same files, a program that replicates nothing
-looks like a working cluster, and each run reads the data of the previous one.
+looks like a working cluster, and each run reads the data of the previous run.
 """
 
 from __future__ import annotations

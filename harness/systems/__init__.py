@@ -1,4 +1,7 @@
-"""The registry of systems under test."""
+"""The systems under test, and their registry. An *adapter* says how to start a system's nodes and how to call them.
+
+Start reading at `base.System`, the base class of adapters. `builtin` has the adapters that come with splitbrain.
+"""
 
 from __future__ import annotations
 

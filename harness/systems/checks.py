@@ -60,7 +60,7 @@ class Check:
         To give each kind of failure its own signature, return a list of `Failure`; an empty list passes. Any other
         exception or result makes the verdict unknown.
 
-        The harness calls this method in a separate thread after the final reads, while the nodes still run.
+        splitbrain calls this method in a separate thread after the final reads, while the nodes still run.
 
         - `history` has the operations of the clients.
         - `logs` maps each node's name to the text of its `node.log`.

@@ -70,8 +70,8 @@ class Fault:
     def stop(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         """Undo the fault at `node`. The default does nothing, and the result is ignored.
 
-        The harness calls `stop` after every call of `start`, even one that failed. If `stop` raises an exception, the
-        harness retries, so make `stop` safe to call repeatedly.
+        splitbrain calls `stop` after every call of `start`, even if `start` failed. If `stop` raises an exception,
+        splitbrain retries, so make `stop` safe to call repeatedly.
         """
         return None
 
@@ -81,8 +81,8 @@ class AddedAction(Fault):
 
     The subclasses must keep working.
 
-    A subclass does not get the action if it has a fault of that name. Neither does one with its own `status`, whose
-    nodes may not accept the built-in adapter's connections.
+    A subclass does not get the action if it has a fault of that name. Neither does a subclass with its own `status`,
+    whose nodes may not accept the built-in adapter's connections.
     """
 
 

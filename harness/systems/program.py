@@ -1,7 +1,7 @@
 """Identify what a run tests: the program on its nodes, and the version by which a gate tells systems apart.
 
 The runs of a campaign differ in their addresses, paths, number of nodes, tuning and seed, and must have the same
-version. So the version never depends on the files of the run itself, but on those of a fixed, imaginary cluster.
+version. So the version never depends on the files of the run itself, but on the files of a fixed, imaginary cluster.
 The adapter describes that cluster in a child process, because it may remember what it is asked.
 """
 
@@ -115,8 +115,8 @@ def describe_programs(programs: Mapping[Node, Program]) -> list[str]:
 class SystemVersion:
     """The version of the system with this name. Create it before the nodes start, since it reads their programs.
 
-    For a built-in system that is the version of its program. For an adapter without a `version`, it is that of its
-    code, followed by `+` and a checksum of its programs and images if it has any.
+    For a built-in system that is the version of its program. For an adapter without a `version`, it is the version of
+    its code, followed by `+` and a checksum of its programs and images if it has any.
     """
 
     def __init__(self, name: str, system: System) -> None:

@@ -1,7 +1,7 @@
 """Record the calls of a user's own clients as a history that can be checked.
 
 Calls may overlap in any way: in threads, in asyncio tasks, or nested. So logical processes are not tied to threads:
-each call takes a free process, preferably the one that its thread or task used last. A process whose call had an
+each call takes a free process, preferably the process that its thread or task used last. A process whose call had an
 indeterminate outcome, or never ended, is not reused.
 """
 
@@ -138,7 +138,7 @@ class Recorder:
                 self._free_processes.add(int(invocation.process))
 
     def _acquire_process(self) -> int:
-        """Take a free process number, preferably the one that this context used last, or else allocate a new one."""
+        """Take a free process number, preferably the number that this context used last, or else allocate a new one."""
         if not self._free_processes:
             self._process_count += 1
             return self._process_count - 1

@@ -1,4 +1,4 @@
-"""Choose the crashes that may have led to a violation: those that a run keeps, and those that a bug report shows."""
+"""Choose the crashes that may have led to a violation, for a run to keep and for a bug report to show."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Date the log lines of a run's nodes, and pick those that are most likely to explain a failure.
+"""Date the log lines of a run's nodes, and pick the lines that are most likely to explain a failure.
 
 A line gets its time from the first of these records that its log has:
 

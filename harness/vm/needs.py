@@ -1,6 +1,7 @@
 """Find what a test needs in the guest, by asking its adapter about an imaginary cluster.
 
-That happens in a new process: what this one has imported must not count, and the adapter may remember being asked.
+That happens in a new process: what the current process has imported must not count, and the adapter may remember being
+asked.
 """
 
 from __future__ import annotations

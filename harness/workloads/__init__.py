@@ -1,4 +1,7 @@
-"""The registry of workloads, which define what clients do and how the history is checked."""
+"""The workloads, which define what clients do and how the history is checked, and their registry.
+
+Start reading at `base.Workload`, and then at `register` for an example.
+"""
 
 from __future__ import annotations
 

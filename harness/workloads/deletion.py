@@ -1,11 +1,11 @@
 """Mix deletes into a workload, in such a way that they cover up no loss.
 
-A delete destroys the evidence of a lost update, and an indeterminate one explains any later absence. So the workload's
-own data is never deleted. Instead, a share of the operations goes to *items*: extra registers, or extra elements of
-sets. Each item gets a short series of updates, such as a write, a delete and another write:
+A delete destroys the evidence of a lost update, and an indeterminate delete explains any later absence. So the
+workload's own data is never deleted. Instead, a share of the operations goes to *items*: extra registers, or extra
+elements of sets. Each item gets a short series of updates, such as a write, a delete and another write:
 
-- The updates never overlap, and none follows an indeterminate one.
-- Before each further update, the item is read through every node that has a free client. If one of them does not show
+- The updates never overlap, and no update follows an indeterminate update.
+- Before each further update, the item is read through every node that has a free client. If any node does not show
   the last update, the item is left alone for the time being.
 - Some items are set aside after their first update. Deleted data comes back from old files, and from replicas that had
   it before they were away.
@@ -122,7 +122,7 @@ class _Item(Struct, eq=False):
 
 
 class WithDeletes:
-    """The operations of `ordinary`, and those on items. It follows the ledger, so it has state."""
+    """The operations of `ordinary`, and the operations on items. It follows the ledger, so it has state."""
 
     def __init__(self, ordinary: Generator, workload: Deleting, pace: Pace, plan_item: PlanItem) -> None:
         assert pace.disruptions is not None

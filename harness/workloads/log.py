@@ -59,7 +59,7 @@ class _AppendsAndPolls(Struct, frozen=True):
 class _AppendAndPollAll(Struct, frozen=True):
     """A generator that appends a last record, and polls the log from its start until a poll fails or has no news.
 
-    A poll may lag, so one that ends early proves no loss. One that reaches the last record does.
+    A poll may lag, so a poll that ends early proves no loss. Only a poll that reaches the last record proves a loss.
     """
 
     key: Key

@@ -4,7 +4,7 @@ A lost write goes unnoticed if the register is written again before anyone reads
 `dequeue` is indeterminate. So a key is *retired*, which means that it is only read from then on:
 
 - when the ledger records a change, such as a crash or a restart;
-- after its first update, while the cluster is unsettled, because any update may then be the one that is harmed;
+- after its first update, while the cluster is unsettled, because any update may then be harmed;
 - after its first update, for some keys at any time, because damage need not come with a fault.
 
 Some bugs need an update of data from before a fault, such as a catch-up that skips the keys that a replica already has.

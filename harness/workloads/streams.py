@@ -1,4 +1,4 @@
-"""The streams of the workloads with watches: where each one stands, and how they catch up in the final phase."""
+"""The streams of the workloads with watches: where each stream stands, and how they catch up in the final phase."""
 
 from __future__ import annotations
 

@@ -3,8 +3,9 @@
 Streams must outlive faults, so a round has a single key. Half of the clients only watch it, with three streams each:
 
 - A steady stream is reopened only if it has ended.
-- A restless one is often reopened: in the past, where it was, or at the newest revision, which its node may not have.
-- A slow one is not read for seconds, so that the server's buffers fill.
+- A restless stream is often reopened: in the past, where it was, or at the newest revision, which its node may not
+  have.
+- A slow stream is not read for seconds, so that the server's buffers fill.
 
 That key cannot be retired, so after a disruption the names that were written last rest for a while instead. `scan` has
 no streams, and retires whole keys.

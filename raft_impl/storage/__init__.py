@@ -1,1 +1,1 @@
-"""What a node must not forget: files with two implementations, the write-ahead log, and snapshots."""
+"""A node's durable storage: the write-ahead log and snapshots, on files that are either real or in memory."""

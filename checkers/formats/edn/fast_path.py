@@ -3,7 +3,7 @@
 A map is regular if it is on one line, is an event of a numbered process, and has only fields that need no
 `FieldMapper`, in any order. Everything else goes to the general parser in `jepsen.edn`, which reports all errors.
 
-The transactions of a long list-append history are stored as JSON text, in the same columns as those of JSON lines.
+The transactions of a long list-append history are stored as JSON text, in the same columns as for JSON lines.
 A keyword becomes a string that begins with a colon. Values that this would make ambiguous are stored as objects.
 """
 

@@ -9,7 +9,7 @@ An operation has one of these forms, with tabs or spaces:
     {"@timestamp":"...","message":"0 :invoke :read nil","logger_name":"jepsen.util","level":"INFO"}
 
 All other lines are ignored, unless they look like operations, which is an error. Events are in order of lines. In the
-first form, a failed cas without an error found another value, as in Porcupine's etcd histories. In all others, the
+first form, a failed cas without an error found another value, as in Porcupine's etcd histories. In all other forms, the
 reason of the failure is unknown.
 """
 

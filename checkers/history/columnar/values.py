@@ -1,6 +1,6 @@
 """Encode values as integers, so that millions of them fit into an array.
 
-Small integers and pairs of simple values are encoded directly, since every operation may have a new one. All other
+Small integers and pairs of simple values are encoded directly, since every operation may have a new value. All other
 values are interned in a table.
 """
 

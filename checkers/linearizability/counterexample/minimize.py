@@ -15,9 +15,9 @@ nth acquire is undone by its nth release, and the nth enqueue of a value by its 
 acquires and the k releases (or enqueues and dequeues) of one owner or value that returned first.
 
 Proof that this preserves linearizability: a linearization stays legal without its first k pairs. If an operation that
-is kept is among those, then an equal one that is deleted comes later in the order, yet returned sooner. So the kept
-operation is still pending at that point, and can take its position. This fails for a stack, whose nth pop may undo any
-push.
+is kept is among the first k pairs, then an equal operation that is deleted comes later in the order, yet returned
+sooner. So the kept operation is still pending at that point, and can take its position. This fails for a stack, whose
+nth pop may undo any push.
 """
 
 from collections import defaultdict

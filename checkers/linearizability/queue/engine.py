@@ -3,7 +3,8 @@
 `queue_kernel` and `stack_kernel` prove their answers, and `sweep` defines the terms. Two cases need care:
 
 - Values that were added more than once are omitted. A linearizable history stays linearizable without all operations on
-  a value, so a contradiction among the others counts, but an order of the others proves nothing.
+  a value, so a contradiction among the remaining operations counts, but an order of the remaining operations proves
+  nothing.
 - In stacks and priority queues, removals may compete for the indeterminate removals that unblock them. If the sweep
   fails after such a conflict but succeeds on credit (see `sweep.can_remove_leftovers`), it is repeated with the
   less urgent removal delayed.

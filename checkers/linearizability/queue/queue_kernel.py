@@ -11,8 +11,8 @@ linearized by its return cannot be linearized at all. If all are linearized, the
 `reorder_fifo_adds`.
 
 Leftovers are removed when nothing else blocks a dequeue. Without priorities, a dequeue that one leftover blocks is
-blocked by all older ones, so removing the oldest never wastes an indeterminate dequeue. With priorities it may: see
-`sweep.can_remove_leftovers`.
+blocked by all older leftovers, so removing the oldest never wastes an indeterminate dequeue. With priorities it may:
+see `sweep.can_remove_leftovers`.
 """
 
 from dataclasses import dataclass

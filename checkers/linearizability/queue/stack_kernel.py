@@ -1,10 +1,10 @@
 """The sweep over a stack of unique values. O(n c), where c pushes are pending at once.
 
-An element whose push and pop overlap is pushed and popped at one point, which disturbs nothing. The others form
+An element whose push and pop overlap is pushed and popped at one point, which disturbs nothing. The other elements form
 *blocks*. A block has been present *since* some event, and must be gone by its *deadline*: the return of the pop of its
 lowest element. The higher a block, the earlier its deadline. The top block is popped as a whole once all its pops have
 been called. When a push returns, its element sinks below the blocks that arrived after its call and are due before it
-is. If the block that stops it is also due earlier, the element joins that block. Otherwise it starts a new one.
+is. If the block that stops it is also due earlier, the element joins that block. Otherwise it starts a new block.
 
 Proof: every step is legal and within its interval, so a sweep that finishes has found a linearization. Suppose instead
 that a block is still present at its deadline. At each event since it arrived, the top block had an element that was
@@ -13,9 +13,9 @@ is present for that whole period. But each of them either started a block, and i
 and was pushed after the period began. Likewise, a pop that found the stack empty is stuck only if some element was
 certainly present throughout.
 
-Leftovers have no deadline. Those that join a block need indeterminate pops when it is popped
-(`sweep.can_remove_leftovers`). The others sink to the ground, a block that only has to be cleared for a pop that found
-the stack empty.
+Leftovers have no deadline. Leftovers that join a block need indeterminate pops when it is popped
+(`sweep.can_remove_leftovers`). The other leftovers sink to the ground, a block that only has to be cleared for a pop
+that found the stack empty.
 """
 
 from dataclasses import dataclass

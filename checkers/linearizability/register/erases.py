@@ -1,7 +1,7 @@
 """Hints for a register that is erased.
 
 Erases divide the history of a register into lives. Null is then no unique value, and versions may repeat, so neither
-the zones nor the versions give the order. Registers that are never erased keep those engines.
+the zones nor the versions give the order. Registers that are never erased keep the engines `register` and `versions`.
 """
 
 from bisect import bisect_left

@@ -2,7 +2,7 @@
 
 Under high concurrency there is nearly always a pending write of whichever value is needed, and the hard part is to find
 a position for each cas. So nothing is linearized until an operation has to return, and no value is overwritten while a
-cas could use it. Among equivalent operations, the one that returns first goes first.
+cas could use it. Among equivalent operations, the operation that returns first goes first.
 """
 
 from bisect import insort

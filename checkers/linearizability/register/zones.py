@@ -6,12 +6,12 @@ in A returned before something in B was called, that is, if the earliest return 
 The interval between a chain's m and M is its zone, which is forward if m < M.
 
 Any cycle of such precedence implies a cycle of two chains. Either two forward zones overlap, although each value must
-be current throughout its zone, or a backward zone lies inside a forward one. So sorting the zones decides the history.
+be current throughout its zone, or a backward zone lies inside a forward zone. So sorting the zones decides the history.
 For reads and writes this is due to Gibbons and Korach (1997) and Golab, Li and Shah (2011); chains of cas are an
 extension.
 
 The engine does not apply if a value that was read, or replaced by a cas, has two possible writers (the initial value
-counts as written), or if a failed cas does not report the actual value. With those, the problem is NP-complete.
+counts as written), or if a failed cas does not report the actual value. In either case, the problem is NP-complete.
 """
 
 from collections.abc import Sequence

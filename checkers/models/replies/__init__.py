@@ -1,1 +1,1 @@
-"""Turn the replies that clients record into those that the built-in models expect."""
+"""Convert the replies that clients record to the replies that the built-in models expect."""

@@ -11,7 +11,7 @@ Each key is a directory of names. Its history is valid if its writes can be give
 
 In these modules, each guarantee has a function `check_...` or `_check_...`, whose first sentence defines it.
 
-Validity is decided exactly, except for acknowledged writes whose revision no client learned. Each of these must fit
+Validity is decided exactly, except for acknowledged writes whose revision no client learned. Each such write must fit
 into a gap of the log, but they do not compete for the gaps. A valid verdict says how many there were.
 """
 

@@ -1,4 +1,4 @@
-"""Check that revisions follow real time, and find room for the writes that were acknowledged without one."""
+"""Check that revisions follow real time, and find room for the writes that were acknowledged without a revision."""
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict

@@ -134,7 +134,7 @@ class _Watcher:
 
 
 class _Expectation(NamedTuple):
-    """Changes in the order of the log, their revisions for bisection, and the anomaly of losing one."""
+    """Changes in the order of the log, their revisions for bisection, and the anomaly of losing a change."""
 
     changes: list[Change]
     revisions: list[int]

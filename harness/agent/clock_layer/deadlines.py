@@ -1,4 +1,4 @@
-"""Translate absolute deadlines from a node's clock to the true one, with which the kernel compares them.
+"""Translate absolute deadlines from a node's clock to the true clock, with which the kernel compares them.
 
 Untranslated, a wait of 300 ms would last an hour if the clock is an hour ahead, and end at once if it is behind. The
 program's own copy of the deadline must not change. So the thread is sent to `repeat_system_call` in stub.c, with the
@@ -155,7 +155,7 @@ class Deadline(NamedTuple):
     interval_ns: int = 0
 
     def translate(self, generation: Generation) -> Deadline:
-        """Convert from the node's clock to the true one."""
+        """Convert from the node's clock to the true clock."""
         skew = generation.skews[self.clock]
         time_ns = skew.translate_deadline(self.time_ns, time.clock_gettime_ns(self.clock))
         interval_ns = -(-self.interval_ns * DRIFT_UNIT // (DRIFT_UNIT + skew.drift))  # rounded up, so never to 0

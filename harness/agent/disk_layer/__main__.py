@@ -1,7 +1,7 @@
 """Run the disk layer's daemon: `python -m splitbrain.harness.agent.disk_layer DATA SOCKET`.
 
 It covers the directory DATA in the current mount namespace, and then listens on SOCKET. Any failure ends the whole
-process, so that the harness notices it and does not take its effects for those of the system under test.
+process, so that the harness notices it and does not blame the system under test for its effects.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The newest content of every file, in a hidden directory inside the covered one. All failures raise OSError."""
+"""The newest content of every file, in a hidden directory inside the covered directory. All failures raise OSError."""
 
 from __future__ import annotations
 

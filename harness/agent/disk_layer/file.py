@@ -4,8 +4,8 @@ The backing store always has the newest content. The log is a list of batches, e
 that the file had when the batch began. Appended bytes cost no memory, because the old size is enough to undo them.
 
 POSIX promises only the content before the first batch. ext4 promises more: some operations force a file's data out
-with the next commit of the journal. Those *seal* the batches of writes with their sequence number in the journal. A
-change of size is in the journal itself, so it can be durable while the writes before it are not.
+with the next commit of the journal. Such operations *seal* the batches of writes with their sequence number in the
+journal. A change of size is in the journal itself, so it can be durable while the writes before it are not.
 
 A failed sync *drops* the dirty pages: Linux marks them as clean, so they can still be read, but nothing writes them.
 What the disk has in their place is kept apart from the log. Making the log durable therefore never saves them.
@@ -55,7 +55,7 @@ class Discard(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Rollback:
-    """What a power failure did to a batch: it restored these pages, and cut the file off at that size."""
+    """What a power failure did to a batch: the pages that it restored, and the size at which it cut the file off."""
 
     pages: Collection[int] = ()
     size: int = MAX_FILE_SIZE

@@ -2,9 +2,10 @@
 
 ext4 collects changes in a *transaction*, and commits them all at once. One number describes that: `committed`.
 
-POSIX promises only that the sync of a directory saves the changes of its entries, and the sync of an inode those of its
-attributes. A record stays in the journal until it is durable in that sense too, and is then *retired*. A record is
-never retired before those that it depends on, so undoing all that remain always leaves a well-formed tree:
+POSIX promises only that the sync of a directory saves the changes of its entries, and the sync of an inode saves the
+changes of its attributes. A record stays in the journal until it is durable in that sense too, and is then *retired*. A
+record is never retired before the records that it depends on, so undoing all remaining records always leaves a
+well-formed tree:
 
 - A change of a name, or of an inode's attributes, depends on the earlier changes of the same.
 - The removal of a directory depends on the earlier changes in it. Else a file that was moved out would vanish.

@@ -1,6 +1,6 @@
 """The messages of FUSE 7.33, from <linux/fuse.h>. Their layout is the same on all architectures.
 
-Each struct names only the fields that the layer uses, and skips the others as padding.
+Each struct names only the fields that the layer uses, and skips the other fields as padding.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CACHE_S = 24 * 3600
 
 
 class Opcode(IntEnum):
-    """The requests that are handled after INIT. All others get ENOSYS, after which the kernel does not use them."""
+    """The requests that are handled after INIT. Any other request gets ENOSYS, and the kernel then stops using it."""
 
     LOOKUP = 1
     FORGET = 2

@@ -1,7 +1,7 @@
-"""Count the points that a node's requests come to, hold one request for the harness, and choose the one to disturb.
+"""Count the points that a node's requests come to, make a request wait, and choose the request to disturb.
 
-The verbs for points are those of `disk_layer.points`. A hold delays only its own connection, so to the node the helper
-is just slow.
+The verbs for points are the same as in `disk_layer.points`. A hold delays only its own connection, so to the node the
+helper is just slow.
 """
 
 from __future__ import annotations

@@ -44,8 +44,8 @@ class FilterCounts:
 
     `caught` packets were dropped or queued, and `copied` packets were duplicated.
 
-    Probes are counted separately. `observed` packets have matched a rule that only counts. They and the `dropped` ones
-    are counted by kind, and then by the first address in their rule.
+    Probes are counted separately. `observed` packets have matched a rule that only counts. Both observed and `dropped`
+    packets are counted by kind, and then by the first address in their rule.
     """
 
     caught: dict[str, int] = field(default_factory=dict)

@@ -1,10 +1,10 @@
 """A packet queue (NFQUEUE): receives packets from the kernel, holds them, and releases or drops them on schedule.
 
-The thread sleeps in select until a packet arrives or the next one is due; the timeout of poll would be too coarse. In a
-process without other busy threads it wakes up on time. Otherwise it waits for the interpreter lock, which
+The thread sleeps in select until a packet arrives or the next packet is due; the timeout of poll would be too coarse.
+In a process without other busy threads it wakes up on time. Otherwise it waits for the interpreter lock, which
 `sys.setswitchinterval(1e-4)` keeps short (measured in benchmarks/traffic.py).
 
-However the process exits, the kernel drops the held packets and lets all later ones pass.
+However the process exits, the kernel drops the held packets and lets all later packets pass.
 
 See `shaping` for the decision on each packet, and `rules` for the rules.
 
@@ -13,7 +13,7 @@ The queue is reached through a netlink socket. Its messages are defined in `nfne
 attributes, all with values in network byte order.
 
 NET_ADMIN in the user namespace that owns the network namespace is sufficient. When the socket is closed, even because
-its owner was killed, the kernel drops all queued packets, and rules with `--queue-bypass` let later ones pass.
+its owner was killed, the kernel drops all queued packets, and rules with `--queue-bypass` let later packets pass.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ _COPIES = 2
 
 
 class Probe:
-    """A socket at the node's address, and one for IPv6.
+    """A socket at the node's address, and a second socket for IPv6.
 
     A token identifies each round of probes, so late datagrams do no harm.
     """

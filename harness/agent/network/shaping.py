@@ -6,12 +6,12 @@ A packet passes these stages, as through a router and then a long line (tc-netem
 
 - A lost packet uses no bandwidth. Neither does a duplicate, which leaves together with its original.
 - Jitter is uniform. After the rate stage packets do not wait for each other, so jitter reorders them, as in netem.
-- A reordered packet skips the delay and so overtakes those that wait. If no delay was requested, the others wait
-  `REORDER_DELAY_MS`, or there would be nothing to overtake.
+- A reordered packet skips the delay and so overtakes the packets that wait. If no delay was requested, the other
+  packets wait `REORDER_DELAY_MS`, or there would be nothing to overtake.
 - A packet that would wait for the rate longer than `BACKLOG_MS` is dropped, as by a router whose buffer is full.
 
 Every packet consumes the same number of random numbers, so adding one fault does not change which packets meet the
-others.
+other faults.
 """
 
 from __future__ import annotations

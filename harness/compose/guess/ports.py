@@ -1,4 +1,4 @@
-"""The TCP ports that services declare, and which port is most likely the one for clients."""
+"""The TCP ports that services declare, and which port is most likely the port for clients."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def list_declared(service: Model) -> list[int]:
 
 
 class _Rank(NamedTuple):
-    """How unlikely a port is to be the one for clients. Earlier fields matter more."""
+    """How unlikely a port is to be the port for clients. Earlier fields matter more."""
 
     is_for_tools: bool
     is_unusual: bool

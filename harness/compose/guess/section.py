@@ -1,4 +1,4 @@
-"""Guess the section `x-splitbrain` without starting the project. `observe` completes it from a running one."""
+"""Guess the section `x-splitbrain` without starting the project. `observe` completes it from a running project."""
 
 from __future__ import annotations
 

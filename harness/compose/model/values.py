@@ -1,4 +1,4 @@
-"""Find the values in a Compose project that may be secret. Those of helpers count too, since a node may print them."""
+"""Find the values in a Compose project that may be secret. Helpers' values count too, since a node may print them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Find out which services mount the data of a node, and point their mounts to where the run keeps that data.
 
-Such a *viewer* may be a helper or another node. It may mount the same volume or directory, one above or one below it,
-and may do so through `volumes_from`. `viewers` follows the views through a run.
+Such a *viewer* may be a helper or another node. It may mount the same volume or directory, a directory above it or
+below it, and may do so through `volumes_from`. `viewers` follows the views through a run.
 """
 
 from __future__ import annotations

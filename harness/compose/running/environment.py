@@ -1,6 +1,6 @@
 """The `docker` environment for a Compose project. Compose creates the services' containers from a changed model.
 
-The network and the agents are those of any `docker` run, and everything has the run's labels. So teardown and
+The network and the agents are the same as in any `docker` run, and everything has the run's labels. So teardown and
 `splitbrain heal` need neither Compose nor the file.
 """
 

@@ -1,6 +1,7 @@
 """Give a run the subnet of the Compose file, since it cannot replace the addresses that are inside images.
 
-An engine has each subnet only once. If another run has it, this one waits if its images need it, and otherwise moves.
+An engine has each subnet only once. If another run has it, this run waits if its images need that subnet, and otherwise
+moves to another subnet.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Ask the running project which views have become stale, and whether a client may have read through one of those."""
+"""Ask the running project which views have become stale, and whether a client may have read through a stale view."""
 
 from __future__ import annotations
 

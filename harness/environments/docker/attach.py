@@ -1,11 +1,11 @@
-"""The `attach` environment: containers that are already running, such as those of a Compose project.
+"""The `attach` environment: containers that are already running, for example in a Compose project.
 
 Only the named containers are touched. Each gets a sidecar container that joins its network and runs the agent. A
 container that was killed and restarted has a new network namespace without packet filters, so its sidecar must rejoin.
 It may also have a new address.
 
-Teardown and `splitbrain heal` remove the packet filters, resume paused containers, and start those that the run has
-killed or stopped.
+Teardown and `splitbrain heal` remove the packet filters, resume paused containers, and start the containers that the
+run has killed or stopped.
 
 Only `restore`, which undoes the faults of a run, changes the user's container.
 """

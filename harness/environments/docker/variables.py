@@ -1,4 +1,4 @@
-"""How the engine is told the variables of a container or of a command in it, which start with those of the image."""
+"""Tell the engine the variables of a container or of a command in it, which are added to the image's variables."""
 
 from __future__ import annotations
 

@@ -1,11 +1,12 @@
-"""A network namespace for each node, inside the private one of `namespaces.reexecute`, all joined by a bridge.
+"""A network namespace for each node, inside the private namespace of `namespaces.reexecute`, joined by a bridge.
 
     harness 10.0.0.1 ── bridge ─┬─ veth ── eth0 10.0.1.1  n1
                                 └─ veth ── eth0 10.0.1.2  n2
 
 So every packet of a node has the node's address, whatever its program binds, and clients have an address of their own.
 
-Speaks rtnetlink itself, because it takes only two kinds of messages: those of `<linux/if_link.h>` and `if_addr.h`.
+Speaks rtnetlink itself, because it takes only two kinds of messages, which are defined in `<linux/if_link.h>` and
+`if_addr.h`.
 """
 
 from __future__ import annotations

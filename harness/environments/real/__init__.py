@@ -1,4 +1,4 @@
-"""What the environments with real nodes share: an agent beside each node, and real time.
+"""The code that all environments with real nodes share: an agent beside each node, and real time.
 
 environment                  the base class, which connects to the agents and runs the nodes' processes
 runtime, tasks, rpc          time, concurrency, and requests to an agent

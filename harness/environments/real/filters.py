@@ -1,4 +1,4 @@
-"""The packet filters of a run's nodes: which ones each network fault needs, and which ones are installed.
+"""The packet filters of a run's nodes: which filters each network fault needs, and which are installed.
 
 The agents turn them into rules of iptables; see `agent.network`.
 """

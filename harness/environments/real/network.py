@@ -83,7 +83,7 @@ def _describe_error(error: BaseException) -> str:
 class AddressBook:
     """The `primary` address of each node, and the addresses `discovered` on its machine.
 
-    An address that several machines have, such as that of Docker's bridge, identifies none of them.
+    An address that several machines have, such as the address of Docker's bridge, identifies none of them.
     """
 
     def __init__(self, primary: Mapping[Node, str], discovered: Mapping[Node, Addresses]) -> None:

@@ -17,7 +17,7 @@ from splitbrain.harness.environments.real.tasks import gather_all
 
 
 class NodeProxies(RequestProxies):
-    """The proxies of these nodes. If they are wanted but cannot be installed, `obstacle` says why."""
+    """The proxies of the nodes. If they are wanted but cannot be installed, `obstacle` says why."""
 
     def __init__(self, nodes: Sequence[str], call_agent: AgentCall, is_wanted: bool) -> None:
         self.is_installed = False

@@ -62,7 +62,7 @@ class AgentCall(Protocol):
 
 
 class AgentLink:
-    """A link that sends requests to one agent. If the channel is lost, the next request opens a new one."""
+    """A link that sends requests to one agent. If the channel is lost, the next request opens a new channel."""
 
     def __init__(self, node: Node, connect: Connect, attempts: int) -> None:
         self._node = node

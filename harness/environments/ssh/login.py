@@ -1,6 +1,6 @@
 """How to log in to a host: its address, port, user and keys, with the defaults from ~/.ssh/config.
 
-Host keys are always checked. A key that is revoked, or differs from the known one, is always rejected. An unknown
+Host keys are always checked. A key that is revoked, or differs from the known key, is always rejected. An unknown
 key is rejected unless the user gave a file that contains it, or --accept-unknown-hosts.
 """
 

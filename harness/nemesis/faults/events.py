@@ -35,7 +35,7 @@ class TriggerPolicy(msgspec.Struct, frozen=True):
 
     `probability` is the chance that an event triggers a fault; some events occur on all nodes at once.
     `preferred_kinds` are the faults most likely to expose a bug there. After a fault, events of this kind are ignored
-    for up to `cooldown_intervals`, or they would crowd out rarer ones.
+    for up to `cooldown_intervals`, or they would crowd out rarer events.
     """
 
     probability: float
@@ -172,8 +172,8 @@ class PowerLoss(Kill, frozen=True, tag="power"):
     """A power failure. With a `step`, it occurs before that fsync step, or after a short wait if the node never gets
     there.
 
-    On real nodes, only the writes between setting the disk and the kill can be lost. Earlier ones have already reached
-    the operating system.
+    On real nodes, only the writes between setting the disk and the kill can be lost. Earlier writes have already
+    reached the operating system.
     """
 
     step: Annotated[int, msgspec.Meta(ge=0)] = 0

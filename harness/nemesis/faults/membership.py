@@ -37,7 +37,7 @@ class ChangedMembers(Injection, frozen=True, omit_defaults=True):
 
     `remove` takes their members out of the cluster. `add` does the same, and then adds new members. `replace` destroys
     their members while they still belong to the cluster, and then replaces them. `swap` removes the members of the
-    second half of `nodes`, and then exchanges those of the first half for new members on the second.
+    second half of `nodes`, and then exchanges the members of the first half for new members on the second.
     """
 
     kind: str

@@ -40,7 +40,7 @@ class RestartPlan:
 
     `images` maps each service in the file to its image. `separates` must be as in the run; see `Storage`.
 
-    Bind mounts in `model` still name the team's paths, so the caller must replace those. Raises `UsageError`.
+    Bind mounts in `model` still name the team's paths, so the caller must replace the paths. Raises `UsageError`.
     """
 
     def __init__(self, system: ComposeSystem, site: Site, images: Mapping[str, LocalImage], separates: bool) -> None:

@@ -1,4 +1,4 @@
-"""Copy the small text files that a Compose project mounts into a report, and name those that the reader must supply."""
+"""Copy the small text files that a Compose project mounts into a report, and list what the reader must supply."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class _Attempt(NamedTuple):
 
 
 class BugReport:
-    """The report on a run's failure with that signature, by default the one that decided its verdict.
+    """The report on a run's failure with that signature, by default the failure that decided its verdict.
 
     The caller must have confirmed the code of `test`, and created `directory`.
     Raises OSError, and `UsageError` for an error in the adapter.

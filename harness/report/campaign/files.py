@@ -1,4 +1,4 @@
-"""Write the reports of a finished campaign, and render its Markdown report, which compares it with earlier ones."""
+"""Write the reports of a finished campaign, and render its Markdown report, with a comparison to earlier campaigns."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """The data that the page's script draws, as JSON. Times are in milliseconds since the start of the run.
 
-A long history is sampled: the operations around the counterexample are all kept, and every n-th of the others.
+A long history is sampled: the operations around the counterexample are all kept, and every n-th of the remaining
+operations.
 """
 
 from __future__ import annotations

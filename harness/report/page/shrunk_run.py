@@ -1,4 +1,4 @@
-"""What the page of a shrunk run has besides that of any run: a link to the original run, and the diagram.
+"""The additional parts of the page of a shrunk run: a link to the original run, and the diagram.
 
 The lanes and arrows are a picture, and the label of each row is ordinary text beside it. Lines have a fixed height and
 are wrapped here, so that the two stay aligned without a script. All functions return HTML with every string escaped.

@@ -1,1 +1,1 @@
-"""What a run writes to its directory, apart from its results."""
+"""The writers of the files in a run's directory, apart from its results."""

@@ -1,1 +1,4 @@
-"""The operations of the clients: which keys and data they use, how they are executed, and an early check of them."""
+"""The clients' operations: which keys and data they use, and how they are executed. Start reading at `driver`.
+
+`fail_fast` checks the history while it is still being recorded.
+"""

@@ -56,7 +56,7 @@ async def wait_for_last_updates(
 
 
 class CatchUp:
-    """The wait until the replicas of these `keys` show the updates among the `events`, if their reads may lag."""
+    """The wait until the replicas of the `keys` show the updates among the `events`, if their reads may lag."""
 
     def __init__(
         self, subject: Subject, attempt: Attempt, replicas: ReplicaReads, keys: Sequence[Key], events: Sequence[Event]

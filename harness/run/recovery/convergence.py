@@ -1,8 +1,8 @@
 """Wait for the replicas of an eventually consistent system, but no longer than a verdict needs.
 
 Only operations named `final-read` are checked, and they always follow a wait of the whole `convergence_s`. A round
-records none if its plain reads would pass as final ones. It leaves its keys to the last examination, so an update
-that lands late, or a stale replica that no read has reached yet, cannot contradict anything.
+records no final reads if its plain reads would pass as final reads. It leaves its keys to the last examination, so an
+update that lands late, or a stale replica that no read has reached yet, cannot contradict anything.
 """
 
 from __future__ import annotations

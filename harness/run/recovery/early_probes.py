@@ -116,7 +116,7 @@ class _Probe(Struct):
 
 
 class _Probes:
-    """One series of probes at these `nodes`. Their operations are part of the history, and are checked like others."""
+    """One series of probes at these `nodes`. Their operations are part of the history, and are checked with it."""
 
     def __init__(self, subject: Subject, nodes: Sequence[Node]) -> None:
         workload = subject.audited

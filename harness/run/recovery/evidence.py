@@ -16,7 +16,7 @@ from splitbrain.harness.safety.escape import short
 
 
 class Refusal(NamedTuple):
-    """An operation that has not succeeded at a node. One that only `prepares` another proves nothing about that."""
+    """An operation that has not succeeded at a node. If it only `prepares` a probe, the probe was not refused."""
 
     node: Node
     error: str

@@ -1,4 +1,4 @@
-"""Notice the nodes that exit during an examination, and start those whose exit must not end the run."""
+"""Notice the nodes that exit during an examination, and restart the nodes whose exit must not end the run."""
 
 from __future__ import annotations
 

@@ -89,7 +89,7 @@ async def let_reads_catch_up(subject: Subject, attempt: Attempt) -> None:
 
 
 class FinalOperations:
-    """The final operations on the keys in the subject's scope, or on those that the history has from `first_index` on.
+    """The final operations on the keys in the subject's scope, or on the history's keys from `first_index` on.
 
     Retries prefer the nodes that have answered since `began_ns`.
     """

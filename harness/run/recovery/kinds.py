@@ -293,7 +293,7 @@ class _OfSize(_AtAnyNode):
 
 
 class _OfSizeOnOldKey(_OfSize):
-    """The obligation that one of the `keys` accepts the value. All sizes begin with one key, to spare the others.
+    """The obligation that one of the `keys` accepts the value. All sizes begin with one key, to spare the other keys.
 
     A limit on sizes may depend on the key, so the keys may refuse a value that only a newer key has accepted. They are
     then given `own`, a slightly smaller value that one of the `keys` has accepted and therefore must accept again.

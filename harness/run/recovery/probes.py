@@ -88,7 +88,7 @@ class _Probe:
 
 
 class Probes:
-    """One series of probes at these `nodes`, such as the probes of one audit."""
+    """A series of probes at the given `nodes`, such as the probes of one audit."""
 
     def __init__(self, subject: Subject, nodes: Sequence[Node]) -> None:
         workload = subject.audited

@@ -3,8 +3,9 @@
 All obligations are first tried at once, and then in turn. After the deadline, each that is still open is tried alone
 for another second, so that the harness's own load cannot fail it.
 
-Once an obligation has failed, the others are still tried, or a baseline that accepts this failure would hide theirs.
-But an obligation that the failure explains is *blocked*: it gets no further tries, and the run is not fully checked.
+Once an obligation has failed, the other obligations are still tried, or a baseline that accepts this failure would hide
+their failures. But an obligation that the failure explains is *blocked*: it gets no further tries, and the run is not
+fully checked.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Try(NamedTuple):
 
 
 class LastRefusals:
-    """The refusals that the probes of an obligation have had in its last tries. Only these can fail it."""
+    """The refusals that the probes of an obligation have had in its last tries. No other refusal can fail it."""
 
     def __init__(self, subject: Subject) -> None:
         self._needs_every_node = subject.test.behaviour.asks_every_node
@@ -78,7 +79,7 @@ class LastRefusals:
 
 
 class OpenObligation(ABC):
-    """An obligation at these `nodes` that has no outcome yet."""
+    """Something that a recovered cluster must do at the given `nodes`, and that has no outcome yet."""
 
     is_patient = True
     """Whether it is retried until the deadline. If not, it only gets its last tries."""

@@ -1,7 +1,7 @@
 """Read the keys that no operation shows without changing them, such as queues and locks.
 
-A queue can be drained only once, so damage to one replica may stay hidden behind the others. Before the drain, the
-nodes therefore take turns to update each key, such that each node has to give a reply that depends on its own copy.
+A queue can be drained only once, so damage to one replica may stay hidden behind the other replicas. Before the drain,
+the nodes therefore take turns to update each key, such that each node has to give a reply that depends on its own copy.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ A *script* is the list of steps of one round. The sources in `scripted` and `fir
 
     scripts      the interface `ScriptSource`
     scenario     supplies the user's steps
-    exploration  supplies the episodes of `--nemesis explore`, with the help of these modules:
+    exploration  supplies the episodes of `--nemesis explore`, with the help of four modules:
       points       chooses the crash point at which an episode aims; `retries` has the points that have failed before
       pairs        supplies the episodes that call an operator's action under a condition
       conditions   chooses the conditions of all other episodes

@@ -16,9 +16,10 @@ FinalStep = Callable[[FinalPhase], Awaitable[None]]
 
 
 class RoundSource(ABC):
-    """The rounds of one kind of test, on one cluster. The methods are in the order in which they are called.
+    """The supplier of the rounds of one kind of test, on one cluster. The loop in `run.phases` calls it.
 
-    The defaults are for a single round on a cluster that starts undisturbed.
+    The methods are in the order in which they are called. The defaults are for a single round on a cluster that starts
+    undisturbed.
     """
 
     def __init__(self, session: Session) -> None:

@@ -1,4 +1,4 @@
-"""The extra rounds that follow one which has missed a recorded context; see `nemesis.substitution`."""
+"""The extra rounds that follow a round which has missed a recorded context; see `nemesis.substitution`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from splitbrain.harness.nemesis.substitution import MAX_FRUITLESS_ATTEMPTS, Subs
 
 
 class _Series(Struct):
-    """The rounds for the step at `index`. `fruitless` are those since a context was last tried."""
+    """The rounds for the step at `index`. `fruitless` are the rounds since a context was last tried."""
 
     script: Script
     index: int
@@ -27,7 +27,7 @@ class _Series(Struct):
 class SubstituteRounds:
     """The repetitions of a script, until the wait that missed has been tried in each context that came instead.
 
-    If a later wait of the script misses its context too, that one gets a whole series for each context of the first.
+    If a later wait of the script misses its context too, it gets a whole series for each context of the first wait.
     """
 
     def __init__(self) -> None:

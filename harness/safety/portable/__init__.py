@@ -1,1 +1,4 @@
-"""The modules that a bug report has a copy of, to restore what it has left out. They need only the standard library."""
+"""The modules with which a bug report restores the values that it has left out.
+
+Each bug report gets a copy of the modules, so they may use only the standard library.
+"""

@@ -55,7 +55,7 @@ class PlannedFault(Struct, frozen=True):
 
     - `ranks`: its nodes, where 0 is the leader, or else the first node. If there are none, the fault chooses.
     - `pattern`: the log line for which it waits, if any.
-    - `is_at_point`: whether the pattern is that of a crash point instead, which may have a `context`.
+    - `is_at_point`: whether the pattern matches a crash point instead, which may have a `context`.
     - `is_at_source`: whether it hits the node that ended the wait.
     """
 

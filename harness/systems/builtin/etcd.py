@@ -66,7 +66,7 @@ T = TypeVar("T")
 
 
 class Compact(Fault):
-    """An action that discards all revisions but the current one, on every node."""
+    """An action that discards all revisions but the current revision, on every node."""
 
     # By default, a test's few revisions fit into one batch. Automatic compactions would leave even fewer.
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"batches": ("tiny",), "compaction": ("never",)}

@@ -9,7 +9,7 @@ indeterminate only if the operation times out.
 
 Its bank is built on transactions. Each account is a register, and another lists the accounts.
 
-The total is constant only if transactions are atomic, including those that fail at their second step.
+The total is constant only if transactions are atomic, including transactions that fail at their second step.
 """
 
 from __future__ import annotations

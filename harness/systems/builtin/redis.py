@@ -43,7 +43,7 @@ class RedisError(Exception):
 
 
 class RewriteLog(AddedAction):
-    """An action that has the node replace its append-only file with a compact one, which it does in the background."""
+    """An action that has the node replace its append-only file with a compact file, in the background."""
 
     def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         try:
@@ -54,7 +54,7 @@ class RewriteLog(AddedAction):
 
 
 class Redis(InstalledSystem):
-    """The system `redis`. The first node is the primary, unless Sentinel chooses another one."""
+    """The system `redis`. The first node is the primary, unless Sentinel chooses another node."""
 
     about = "a primary with asynchronous replicas"
     workloads: ClassVar[Sequence[str]] = (

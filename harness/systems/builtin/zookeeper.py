@@ -1,4 +1,4 @@
-"""The system `zookeeper`: each register is a znode, and its version is that of the znode.
+"""The system `zookeeper`: each register is a znode, and has the version of the znode.
 
 Every server answers reads from its own copy, which may be behind. A `sync` before the read lets it catch up.
 

@@ -40,7 +40,7 @@ MAX_FIELDS = 63  # so that a word has a bit for each
 @cython.cclass
 @dataclass(repr=False, eq=False)
 class MapRun:
-    """Consecutive maps: their events and line numbers, and the offset and line at which the last one ends."""
+    """Consecutive maps: their events and line numbers, and the offset and line at which the last map ends."""
 
     events: list[Object]
     lines: list[Object]

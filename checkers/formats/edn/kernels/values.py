@@ -1,7 +1,7 @@
 """Read the EDN values that Clojure usually prints: atoms, strings and collections, within one line.
 
-The results equal those of `edn.parser`. For anything else, such as a tag, a comment or a mistake, the functions raise
-ValueError. The caller then leaves that line to the general parser, which reports all errors.
+The results are the same as from `edn.parser`. For anything else, such as a tag, a comment or a mistake, the functions
+raise ValueError. The caller then leaves that line to the general parser, which reports all errors.
 """
 
 from dataclasses import dataclass
@@ -24,8 +24,8 @@ TOKEN_SLOTS = 1021  # a prime
 class Scanner:
     """A position in a text.
 
-    `data` has a byte for each character of the text, with ? for those that are not ASCII, and then a line break, at
-    which every loop ends. `is_in_atom` is indexed by such a byte. `atoms`, `names` and `tokens` cache the results of
+    `data` has a byte for each character of the text, with ? for characters that are not ASCII, and then a line break,
+    at which every loop ends. `is_in_atom` is indexed by such a byte. `atoms`, `names` and `tokens` cache the results of
     `read_atom`, `read_name` and `read_token`.
     """
 

@@ -1,7 +1,7 @@
 """The depth-first search on integers: Lowe's (2017), as in Porcupine, with three reductions.
 
 - A read that is legal is linearized immediately, without alternatives.
-- Of equivalent pending operations, the one that returns first is linearized first.
+- Of equivalent pending operations, the operation that returns first is linearized first.
 - Indeterminate operations are tried last, and only the oldest of each kind.
 
 The remaining events form a linked list. Node n + 1 is event n, and node 0 is both ends. A configuration is cached by

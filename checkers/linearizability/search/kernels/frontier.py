@@ -3,21 +3,21 @@
 A pass over the calls and returns maintains a set of configurations, the frontier.
 
 A configuration consists of a state, the pending operations that are *discharged* (they no longer need to be
-linearized), those that were linearized visibly, and how many indeterminate operations of each class were used.
-Operations are linearized as late as possible (Lowe 2017): at a return, and only if the returning operation depends on
-them. These rules keep the frontier small:
+linearized), the pending operations that were linearized visibly, and how many indeterminate operations of each class
+were used. Operations are linearized as late as possible (Lowe 2017): at a return, and only if the returning operation
+depends on them. These rules keep the frontier small:
 
 - A read is discharged as soon as a configuration agrees with it, so the search never branches on a read.
 - An overwrite discharges all pending overwrites, as if they had come just before it. They can still be linearized
   visibly until they return.
 - If the state is a string that no operation observes, the same holds for all pending appends.
-- Of two configurations with the same state, the one that discharged more operations and used fewer indeterminate ones
-  replaces the other.
-- Equivalent indeterminate operations are only counted. Of equivalent pending operations, the one that returns first is
-  used first.
+- Of two configurations with the same state, the configuration that discharged more operations and used fewer
+  indeterminate operations replaces the other.
+- Equivalent indeterminate operations are only counted. Of equivalent pending operations, the operation that returns
+  first is used first.
 - An update that nothing observed is not followed by an overwrite.
-- At a return, only operations with the same footprint are linearized. All others commute with the returning operation
-  and can wait.
+- At a return, only operations with the same footprint are linearized. All other operations commute with the returning
+  operation and can wait.
 
 A pass with a `width` is a beam search that keeps only the most promising configurations (see `pruning`). A survivor is
 still a linearization, but an empty frontier proves nothing.

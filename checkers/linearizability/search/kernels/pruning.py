@@ -1,8 +1,8 @@
-"""Prune the frontier: drop dominated configurations, and the least promising ones in a beam search.
+"""Prune the frontier: drop dominated configurations, and in a beam search also the least promising.
 
-Of two configurations with the same state, the one that discharged more operations and used fewer indeterminate ones
-dominates the other. Configurations that could dominate each other share a hash bucket, which is valid only in the
-generation in which it was filled.
+Of two configurations with the same state, the configuration that discharged more operations and used fewer
+indeterminate operations dominates the other. Configurations that could dominate each other share a hash bucket, which
+is valid only in the generation in which it was filled.
 """
 
 from splitbrain.checkers.kernels import shims as cython

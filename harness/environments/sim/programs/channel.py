@@ -46,7 +46,7 @@ class SharedFiles(NamedTuple):
 
 
 class Channel:
-    """The connection to one process. That of a fork server has no `files`."""
+    """The connection to one process. The channel of a fork server has no `files`."""
 
     def __init__(
         self,

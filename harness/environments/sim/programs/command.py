@@ -23,7 +23,7 @@ _MAX_SHEBANG_BYTES: Final = 512
 class PythonCommand(NamedTuple):
     """A command that runs Python.
 
-    `arguments` are `FILE ...`, `-m MODULE ...` or `-c CODE ...`, and `flags` are those of the interpreter.
+    `arguments` are `FILE ...`, `-m MODULE ...` or `-c CODE ...`, and `flags` are the interpreter's flags.
     """
 
     executable: str

@@ -2,9 +2,9 @@
 
 A fork server imports some modules beforehand, so that the program starts in milliseconds.
 
-These are the installed modules that the program imports unconditionally. The user's own modules are never preloaded,
+It imports the installed modules that the program imports unconditionally. The user's own modules are never preloaded,
 since they may be edited between two runs. Nor is any library if the program changes `sys.path`, since it may want
-another copy of one. The choice depends only on the source, so it is the same in every run.
+another copy of a library. The choice depends only on the source, so it is the same in every run.
 """
 
 from __future__ import annotations

@@ -29,8 +29,8 @@ _SOCKET_OUTPUTS: Final = frozenset({"bind", "unbind", "connect", "send", "datagr
 class Program:
     """A simulated process. It is the `SocketOwner` of its sockets, and the `Machine` that its system calls reach.
 
-    `on_exit` is called with the exit code, or -N after signal N, unless `kill` ends the process. `disks` are those that
-    it may write to. Methods that take a step raise `UsageError` if the program cannot be simulated.
+    `on_exit` is called with the exit code, or -N after signal N, unless `kill` ends the process. `disks` are the disks
+    that the process may write to. Methods that take a step raise `UsageError` if the program cannot be simulated.
     """
 
     def __init__(

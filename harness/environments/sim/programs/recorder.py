@@ -1,6 +1,6 @@
 """Add what simulated programs send, receive and print to a recording.
 
-Nothing here draws a random number or schedules an event, so a recorded run has the digest of an ordinary one.
+Nothing here draws a random number or schedules an event, so a recorded run has the digest of an ordinary run.
 """
 
 from __future__ import annotations

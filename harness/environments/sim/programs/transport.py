@@ -1,7 +1,7 @@
 """TCP and UDP between simulated programs, on top of `SimNetwork`, which has the faults and counts their evidence.
 
-A segment that a fault drops is sent again with Linux's exponential back-off, and those behind it wait for it. There are
-no acknowledgements, windows or keep-alives.
+A segment that a fault drops is sent again with Linux's exponential back-off, and the segments behind it wait for it.
+There are no acknowledgements, windows or keep-alives.
 """
 
 from __future__ import annotations

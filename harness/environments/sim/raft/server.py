@@ -445,7 +445,8 @@ def _shuffle_by_connection(waiting: Sequence[tuple[str, Task]], random: Random) 
 class ReplayBuffer:
     """A buffer of the first packet of each sender and kind in every second, so that heartbeats do not displace votes.
 
-    The latest client updates are stored too: sessions reject older updates, but must remember the results of these.
+    The latest client updates are stored too: sessions reject older updates, but must remember the results of the latest
+    updates.
     """
 
     def __init__(self, loop: Loop, random: Random) -> None:

@@ -1,1 +1,1 @@
-"""What `reproduce.sh` needs. Each bug report gets a copy of this folder, so it may use only the standard library."""
+"""The programs that `reproduce.sh` needs. Each bug report gets a copy, so they may use only the standard library."""

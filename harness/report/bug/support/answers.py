@@ -24,8 +24,8 @@ class Answer(NamedTuple):
 class Expectation(NamedTuple):
     """What a correct system may answer. A field that is None allows anything.
 
-    - A single value must be `one_of` some, `none_of` some others, or `between` two numbers.
-    - A collection has all `required` elements but `max_missing`, and only `allowed` ones. If it `is_unique`, it has
+    - A single value must be `one_of` some values, `none_of` some values, or `between` two numbers.
+    - A collection has all `required` elements but `max_missing`, and only `allowed` elements. If it `is_unique`, it has
       none twice.
     - `strings` has the number that stands for each long string, by the string's `digest`.
     """

@@ -1,7 +1,7 @@
 """Run reproduce.sh in its copy, protect the reader's machine from it, and stop all that it has started.
 
 `supervisor.py COMMAND...` runs a command that has a private network, or whose nodes are containers.
-`supervisor.py --shared-network COMMAND...` runs one that has to share the network with the reader.
+`supervisor.py --shared-network COMMAND...` runs a command that has to share the network with the reader.
 """
 
 from __future__ import annotations

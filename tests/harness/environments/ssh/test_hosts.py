@@ -157,7 +157,7 @@ def test_a_nodes_address_is_the_given_one_or_that_of_its_host(own_home: Path) ->
     )
     assert resolve_node_address(named, resolve_endpoint(named, SshAccess())) == "10.0.0.1"
     assert resolve_node_address(unnamed, resolve_endpoint(unnamed, SshAccess())) == "127.0.0.2"
-    with pytest.raises(UsageError, match=r"^n3: no IPv4 address for ::1: .* after a slash$"):
+    with pytest.raises(UsageError, match=r"^n3: no IPv4 address for ::1: after a slash, "):
         resolve_node_address(v6, resolve_endpoint(v6, SshAccess()))
 
 

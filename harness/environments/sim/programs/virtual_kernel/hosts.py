@@ -1,4 +1,4 @@
-"""Replace name resolution. The only known names are those of the nodes, and `localhost`."""
+"""Replace name resolution. The only known names are the nodes' names and `localhost`."""
 
 from __future__ import annotations
 

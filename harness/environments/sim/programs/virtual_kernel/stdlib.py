@@ -1,6 +1,6 @@
-"""Adapt the few modules of the standard library for which replacing the lowest ones is not enough.
+"""Adapt the few modules of the standard library for which replacing the lowest modules is not enough.
 
-Import it only after these have been replaced.
+Import it only after the lowest modules have been replaced.
 """
 
 from __future__ import annotations

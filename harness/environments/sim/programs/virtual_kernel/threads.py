@@ -126,7 +126,7 @@ class QuietRLock(RLock):
 
 
 class Local:
-    """Thread-local data. At each access, its `__dict__` is replaced by that of the running thread."""
+    """Thread-local data. At each access, its `__dict__` is replaced by the dictionary of the running thread."""
 
     __slots__ = ("__dict__", "__weakref__", "_local_arguments")
 
