@@ -10,10 +10,12 @@ from splitbrain.checkers.violation import MAX_ROWS, WindowOperation
 
 
 class Transaction(WindowOperation, frozen=True, kw_only=True):
-    """An operation with a `name` for use in proofs (T1 is the first of a history), and its formatted `steps`."""
+    """A transaction in the proof of an anomaly."""
 
     name: str
+    """The name by which the proof refers to the transaction. T1 is the first transaction of the history."""
     steps: str
+    """The steps of the transaction, formatted for people."""
 
     @property
     def origin(self) -> str:
@@ -23,40 +25,55 @@ class Transaction(WindowOperation, frozen=True, kw_only=True):
 
 
 class Dependency(msgspec.Struct, frozen=True):
-    """Why one transaction comes before another. `kind` is ww, wr or rw on a `key`, or else process or realtime."""
+    """Why one transaction must come before another transaction."""
 
     before: str
+    """The name of the transaction that must come first."""
     after: str
+    """The name of the transaction that must come later."""
     kind: str
+    """`ww`, `wr` or `rw` for a dependency on a key, or else `process` or `realtime`."""
     key: Any
+    """The key of the dependency, if it has a key."""
     why: str
+    """The reason in words."""
 
 
 class Case(msgspec.Struct, frozen=True):
-    """One possible order of writes that no read determines, and the dependency cycle that follows from it."""
+    """One possible order of writes that no read determines, and the dependency cycle that follows from that order."""
 
     supposing: str
+    """The order of the writes, in words."""
     cycle: Sequence[Dependency]
+    """The cycle that follows from that order."""
 
 
 class IsolationAnomaly(msgspec.Struct, frozen=True, kw_only=True, tag="anomaly", tag_field="kind"):
     """Transactions that rule out isolation levels, as plain data.
 
-    `rule` is the name of the anomaly, such as G2-item, and `title` adds its common name. The proof is a `cycle`, with
-    `shortest` set if it is known to be minimal; or one cycle for each of the `cases`; or, for a single wrong read, the
-    `sentence`.
+    The proof is a `cycle`, or one cycle for each of the `cases`. For a single wrong read, the proof is the `sentence`.
     """
 
     rule: str
+    """The name of the anomaly, such as `G2-item`. It goes into the signature."""
     shape: str = ""
+    """The signature's detail. It may be empty."""
     title: str
+    """The name of the anomaly, together with its common name."""
     sentence: str
+    """The explanation in words."""
     rules_out: Sequence[str]
+    """The isolation levels that forbid the anomaly."""
     window: Sequence[Transaction]
+    """The transactions that show the anomaly."""
     cycle: Sequence[Dependency] = ()
+    """The cycle of dependencies between these transactions."""
     shortest: bool = False
+    """True if the cycle is known to be the shortest."""
     cases: Sequence[Case] = ()
+    """If no read shows the order of some writes, a cycle for each possible order."""
     cases_left_out: int = 0
+    """How many further cases were left out."""
 
     def table(self) -> str:
         """Return the transactions, and a sentence for each edge."""
@@ -71,13 +88,18 @@ class IsolationAnomaly(msgspec.Struct, frozen=True, kw_only=True, tag="anomaly",
 
 
 class Isolation(msgspec.Struct, frozen=True, kw_only=True):
-    """The requested `level`, the `strongest` levels that hold, and one anomaly of each name, the most severe first."""
+    """The isolation levels that a history of transactions satisfies."""
 
     model: str
+    """The name of the model."""
     level: str
+    """The isolation level that the history was checked against."""
     strongest: Sequence[str]
+    """The strongest levels that the history satisfies."""
     undecided: Sequence[str]
+    """The levels that the checker could neither confirm nor rule out."""
     anomalies: Sequence[IsolationAnomaly]
+    """One anomaly of each name that was found, with the most severe anomaly first."""
 
     @property
     def violation(self) -> IsolationAnomaly | None:

@@ -18,25 +18,30 @@ FaultPeriod = tuple[int, int | None]
 
 
 class Statistics(msgspec.Struct, frozen=True, kw_only=True):
-    """Statistics of a history. A value is None if there is nothing to measure, or no times are known.
+    """Statistics of a history. A value is None if there is nothing to measure, or if no times are known.
 
-    `rate` is the number of operations invoked per second, from the first event to the last. `availability` is the
-    fraction of operations that were answered. Latencies are measured only for answered operations, from invocation to
-    completion.
-
-    `recovery_s` is the longest time from the healing of the last active fault to the first successful return of an
-    operation invoked after that. A recovery is not counted if another fault took effect first. The value is None if no
-    fault was healed, or no operation succeeded after the last healing.
+    Latencies are measured for the operations that were answered, from their invocation to their completion.
     """
 
     operations: int
+    """The number of client operations."""
     rate: float | None
+    """The number of operations that were invoked per second, from the first event to the last."""
     availability: Annotated[float, msgspec.Meta(ge=0, le=1)] | None
+    """The fraction of operations that were answered."""
     p50_ms: float | None
+    """The median latency."""
     p95_ms: float | None
+    """The 95th percentile of the latencies."""
     p99_ms: float | None
+    """The 99th percentile of the latencies."""
     max_ms: float | None
+    """The longest latency."""
     recovery_s: float | None
+    """The longest time from the healing of the last active fault to the first successful return of an operation that
+    was invoked after that. A recovery is not counted if another fault took effect first. None if no fault was healed,
+    or if no operation succeeded after the last healing.
+    """
 
 
 class _Call(msgspec.Struct, frozen=True, gc=False):

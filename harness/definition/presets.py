@@ -32,18 +32,27 @@ Choices = tuple[str, ...]
 class Variation(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The name of a test's preset or profile, and the values that the user asked for before it was applied.
 
-    Only the profiles of `--nemesis explore` change the fields from `rate` on. If a profile `preloads`, its run writes
-    as many keys as it can, and then stores their number in the test.
+    Only the profiles of `--nemesis explore` change the fields from `rate` on.
     """
 
     profile: Word
+    """The name of the preset or the profile."""
     nemesis: tuple[NemesisSpec, ...]
+    """The faults that were asked for."""
     tuning: str | None
+    """The settings of the system that were asked for."""
     rate: float | None = None
+    """The rate that was asked for."""
     concurrency: int | None = None
+    """The number of clients that was asked for."""
     operation_timeout_s: float | None = None
+    """The timeout of operations that was asked for."""
     time_limit_s: float | None = None
+    """The time limit that was asked for."""
     preloads: bool = False
+    """True if the profile preloads keys. Its run writes as many keys as it can, and then stores their number in the
+    test's `preload`.
+    """
 
 
 class Preset(Struct, frozen=True):

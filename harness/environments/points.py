@@ -20,18 +20,18 @@ ContextsByPoint = Mapping[str, Sequence[str]]
 
 
 class Point(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A node that was held at the point `name` from about `time_ns` on.
-
-    `path` is the real path below `node.data`, or the real request to a helper.
-
-    The `context` is None in runs that were stored without contexts.
-    """
+    """A crash point at which a node waited for a fault."""
 
     node: str
+    """The node that waited."""
     name: str
+    """The name of the crash point."""
     path: str
+    """The real path below `node.data`, or the real request to a helper."""
     time_ns: int
+    """About when the node began to wait, on the history's clock."""
     context: str | None = None
+    """The context of the crash point. A point that was stored without a context matches any context."""
 
     def __str__(self) -> str:
         return f"`{self.name}` on {self.node}"

@@ -14,21 +14,20 @@ from splitbrain.harness.safety.untrusted import Integer
 
 
 class ScheduledOperation(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One operation for `simulate(operations=...)`.
-
-    The operation is invoked `time_ns` after the run began, or later if its client is still busy then.
-
-    `client` is the number of the client, counted from 0. Clients are assigned to the nodes round-robin.
-
-    `f` is the operation's name, `key` the key that it acts on, and `value` its argument, as in the history. A
-    transaction over several keys has no `key`.
-    """
+    """One operation that a client performs at a given time, as in `simulate(operations=...)`."""
 
     time_ns: Integer
+    """When the operation is invoked, counted from the start of the run. It is invoked later if its client is still busy
+    then.
+    """
     client: Integer
+    """The number of the client, counted from 0. Clients are assigned to the nodes round-robin."""
     f: str
+    """The name of the operation, as in the history."""
     key: int | str | None = None
+    """The key that the operation acts on. A transaction over several keys has no key."""
     value: Any = None
+    """The operation's argument, as in the history."""
 
 
 Operations = tuple[ScheduledOperation, ...]

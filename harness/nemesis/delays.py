@@ -11,11 +11,14 @@ from splitbrain.harness.safety.untrusted import Count
 
 
 class Delay(Struct, frozen=True):
-    """A step that took effect `seconds` late. `step` counts from 1, and is None for the stops after the last step."""
+    """A step of a scenario that took effect late."""
 
     step: Count | None
+    """The number of the step, counted from 1. None stands for the healing of faults after the last step."""
     seconds: Second
+    """How long the step had to wait."""
     reason: str
+    """Why the step had to wait."""
 
 
 class StepDelays:

@@ -41,32 +41,34 @@ _MAX_OVERTIME_NS = 600_000_000_000
 class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """One fault of a schedule. Times are in nanoseconds since the start of the run.
 
-    - `fault` is the name of the fault, such as "kill".
-    - `end_ns` is None if the fault lasts until the run ends.
-    - `asked` holds the requested options, such as `{"target": "leader"}` for a kill or `{"shape": "bridge"}` for a
-      partition, including any numeric parameters.
-    - `resolved` says exactly what to inject, such as which nodes to kill. In a recorded schedule, it holds what was
-      actually injected. Leave it as None to let splitbrain choose the nodes when the fault begins.
-    - `lasting` marks a persistent fault. Such a fault begins after all other faults have ended, and the cluster must
-      recover while the fault is still active.
-    - `context` is a pattern for the context of the crash point in `asked["at"]`. None matches any context.
-
-    The two fields below describe the whole run rather than one fault. splitbrain sets them in the first `FaultWindow`
-    of a recorded schedule, such as `Run.schedule`. You can omit them from a schedule that you write.
-
-    - `overtime_ns` is how long clients kept running after the time limit, to give the faults more time.
-    - `tuning` holds the system's settings, if `--nemesis all` chose them at random.
+    `overtime_ns` and `tuning` describe the whole run rather than one fault. splitbrain sets them in the first fault of
+    a recorded schedule. You can omit them from a schedule that you write.
     """
 
     fault: str
+    """The name of the fault, such as `kill`."""
     begin_ns: Integer
+    """When the fault begins."""
     end_ns: Integer | None
+    """When the fault ends. None if the fault lasts until the run ends."""
     asked: Mapping[str, object]
+    """The options of the fault, including any numeric parameters. Examples are `{"target": "leader"}` for a kill and
+    `{"shape": "bridge"}` for a partition. Later releases may add options.
+    """
     resolved: Mapping[str, object] | None = None
+    """Exactly what to inject, such as which nodes to kill. A recorded schedule has what was really injected. If this is
+    None, splitbrain chooses the nodes when the fault begins. Later releases may add keys.
+    """
     lasting: bool = False
+    """True for a persistent fault. Such a fault begins after all other faults have ended, and the cluster must recover
+    while the fault is still active.
+    """
     overtime_ns: Integer = 0
+    """How long clients kept running after the time limit, to give the faults more time."""
     tuning: str | None = None
+    """The system's settings, if `--nemesis all` chose them at random."""
     context: str | None = None
+    """A pattern for the context of the crash point that the option `at` names. None matches any context."""
 
     @property
     def has_trigger(self) -> bool:

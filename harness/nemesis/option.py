@@ -45,19 +45,22 @@ _QUOTED_PATTERN = rf"\b(?:{ON}|{AT})=/(?:\\.|[^/\\])*/(?=[,:]|\s*$)"
 
 
 class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One type of fault in a test. `given` holds the user's options; the other options are chosen at random for each
-    injection.
-
-    `interval_s` is the mean time between injections. `named` is False for faults selected by `all`, which are skipped
-    where they are not possible. A `lasting` (persistent) fault is injected once, at the end of the run, and stays
-    active while all other faults are healed.
-    """
+    """One type of fault in a test."""
 
     name: str
+    """The name of the fault, such as `kill`."""
     given: Mapping[str, str | float]
+    """The options that were given. The other options are chosen at random for each injection. Later releases may add
+    options.
+    """
     interval_s: float
+    """The mean time between injections."""
     named: bool = True
+    """False for a fault that `all` selected. Such a fault is skipped where it is not possible."""
     lasting: bool = False
+    """True for a persistent fault. It is injected once, at the end of the run, and stays active while all other faults
+    are healed.
+    """
 
     @property
     def is_drawn(self) -> bool:
@@ -76,16 +79,16 @@ class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What `explore:power:points,-clock` asks for: only these `profiles`, if any, and no `excluded` fault or profile.
-
-    `given` names the options that the user has chosen, and that a profile must therefore keep. A run of the profile
-    `nested` continues after its time limit until it has had `nested_episodes`.
-    """
+    """What a value of `--nemesis` such as `explore:power:points,-clock` asks for."""
 
     profiles: tuple[Word, ...] = ()
+    """If there are any, only these profiles are used."""
     excluded: tuple[Word, ...] = ()
+    """The faults and profiles that are not used."""
     given: tuple[Word, ...] = ()
+    """The options that you have chosen, and that a profile must therefore keep."""
     nested_episodes: Annotated[int, msgspec.Meta(ge=0, le=_MAX_NESTED_EPISODES)] = 0
+    """A run of the profile `nested` continues after its time limit until it has had this many episodes."""
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------

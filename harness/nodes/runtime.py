@@ -55,15 +55,16 @@ _ClockReading = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
 
 
 class Origin(msgspec.Struct, frozen=True):
-    """The readings of this machine's clocks at time 0 of a history, which convert the timestamps of logs and traces.
-
-    `clock` identifies the monotonic clock by the machine's boot id, since that clock restarts at each boot. It is
-    empty if the nodes' monotonic clocks have drifted, so that their times cannot be converted.
-    """
+    """The readings of the machine's clocks at time 0 of a history, which convert the timestamps of logs and traces."""
 
     clock: str
+    """The machine's boot id, which identifies the monotonic clock, since that clock restarts at each boot. It is empty
+    if the nodes' monotonic clocks have drifted, so that their times cannot be converted.
+    """
     monotonic_ns: _ClockReading
+    """The reading of the monotonic clock."""
     wall_ns: _ClockReading
+    """The reading of the wall clock."""
 
 
 class Runtime(ABC):

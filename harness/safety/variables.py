@@ -12,11 +12,17 @@ MAX_OCCURRENCE_BYTES = 10_000
 
 
 class Occurrence(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The first place that has one spelling of a value. `log` is a file of the run, such as `n1/node.log`."""
+    """The first place in a run's files that has one spelling of a secret."""
 
     name: str
+    """The name of the secret, which reports show in its place."""
     log: str
+    """The file of the run, such as `n1/node.log`."""
     offset: Count
+    """The byte at which the secret begins in that file."""
     length: Annotated[int, msgspec.Meta(ge=1, le=MAX_OCCURRENCE_BYTES)]
+    """The length of the secret in bytes."""
     checksum: Count | None = None
-    """For the `results.json` of earlier releases, which had secrets: the CRC-32 of the string with that offset."""
+    """If the place is in the `results.json` of an earlier release, which had secrets: the CRC-32 of the string to which
+    `offset` refers.
+    """

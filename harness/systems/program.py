@@ -52,10 +52,12 @@ _INSPECTION_TIMEOUT_S = 60.0
 
 
 class Program(msgspec.Struct, frozen=True):
-    """The version that a running node reports, and the path of its program; empty if that is not known."""
+    """The program that a node runs."""
 
     version: str
+    """The version that the running node reports."""
     path: str = ""
+    """The path of the program. It is empty if the path is not known."""
 
     def __str__(self) -> str:
         return f"{self.path}, version {self.version}" if self.path else f"version {self.version}"

@@ -16,16 +16,20 @@ Kind = Literal["fault", "heal", "point", "node", "exit", "output", "operation", 
 
 
 class TimelineEntry(msgspec.Struct, frozen=True):
-    """A line of a timeline. An operation is placed at its invocation. `is_evidence` marks proof of the violation.
-
-    `node` is set if the entry is about only that node. The time is infinite if it is not known.
-    """
+    """A line in the timeline of a failure."""
 
     time_s: float
+    """The time of the entry. An operation is placed at its invocation. An unknown time is infinite, which JSON stores
+    as null.
+    """
     kind: Kind
+    """What the entry is about."""
     text: str
+    """What happened."""
     is_evidence: bool = False
+    """True if the entry is part of the proof of the violation."""
     node: str = ""
+    """The node, if the entry is about only one node."""
 
     def __str__(self) -> str:
         time = f"{self.time_s:8.3f} s" if math.isfinite(self.time_s) else f"{'?':>8} s"
