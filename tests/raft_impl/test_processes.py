@@ -321,7 +321,7 @@ SNAPSHOTS = ("--snapshot-entries", "50", "--segment-bytes", "3000")
 
 @pytest.mark.slow
 def test_logs_stay_small_and_a_new_node_takes_the_place_of_a_damaged_one(servers):
-    """As docs/raft.md tells an operator to do it."""
+    """As raft_impl/README.md tells an operator to do it."""
     servers.start(extra=SNAPSHOTS)
 
     async def fill():
