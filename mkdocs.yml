@@ -34,45 +34,39 @@ validation:
 
 nav:
   - Home: index.md
-  - Tutorial: tutorial.md
-  - How-to guides:
-      - Run a test: running.md
-      - Run a test without Linux: container.md
+  - Start:
+      - Tutorial: tutorial.md
+      - How a run works: running.md
+      - Glossary: glossary.md
+  - Test your own system:
+      - Write an adapter: systems.md
       - Test a Compose project: compose.md
       - Write a client in any language: clients.md
-      - Test your own system: systems.md
-      - Start from a template or an example: examples.md
+      - State in S3, PostgreSQL or Redis: helpers.md
+      - Add faults and checks: extending.md
+      - Choose where nodes run: environments.md
       - Simulate your Python server: simulator.md
-      - Add faults, checks and roles: extending.md
-      - Look for unknown bugs: explore.md
-      - Choose a workload: workloads.md
-      - Test with deletes and large values: data.md
-      - How a run notices damage: audits.md
-      - Test watches and range reads: watches.md
-      - Test locks with leases: leases.md
-      - Test a system whose state is in a service: helpers.md
-      - Inject faults: faults.md
-      - Stop, wipe and replace nodes: nodes.md
-      - Cut power and skew clocks: disks-and-clocks.md
-      - Check histories: checking.md
-      - Check your own logs: mappings.md
-      - Test transactions: transactions.md
-      - Check Raft traces: raft-traces.md
-      - Read reports: reports.md
-      - Find the cause of a failure: causes.md
-      - Write a bug report: bug-reports.md
-      - Keep secrets out of reports: secrets.md
-      - Reproduce a failure: reproduce.md
-      - Replay any program exactly: vm.md
-      - Write a scenario: scenarios.md
       - Test with pytest: pytest.md
-      - Run campaigns and gate CI: campaigns.md
-      - Run tests over SSH: ssh.md
-      - Use more than one machine: scale.md
-      - Switch from Jepsen: jepsen.md
-      - Switch from Porcupine: porcupine.md
+      - Examples: examples.md
+  - Choose operations and faults:
+      - Choose a workload: workloads.md
+      - Test transactions: transactions.md
+      - Test watches and range reads: watches.md
+      - Look for unknown bugs: explore.md
+      - Inject faults: faults.md
+      - Cut power and skew clocks: disks-and-clocks.md
+      - Write a scenario: scenarios.md
+  - Act on the results:
+      - Gate CI on a nightly campaign: campaigns.md
+      - Understand a failure: failures.md
+  - Check recorded histories:
+      - Check a history: checking.md
+      - Choose or write a model: models.md
+      - Coming from Jepsen or Porcupine: jepsen.md
+      - Check Raft traces: raft-traces.md
   - Reference:
       - Commands: reference/commands.md
+      - Stored files: reference/stored-files.md
       - Python API:
           - Overview: api.md
           - splitbrain: reference/splitbrain.md
@@ -80,18 +74,35 @@ nav:
           - splitbrain.generators: reference/generators.md
           - splitbrain.strategies: reference/strategies.md
           - Raft client: reference/raft-client.md
-      - Models: models.md
-      - History files: files.md
-      - Results of a run: results.md
-      - Glossary: glossary.md
       - Benchmarks: benchmarks.md
       - Bugs found: bugs-found.md
-      - Compatibility: compatibility.md
+      - Upgrade: compatibility.md
       - Changelog: changelog.md
   - Internals:
       - Architecture: architecture.md
-      - Checker internals: checker-internals.md
-      - Fault internals: fault-internals.md
-      - Simulator internals: simulator-internals.md
+      - The checker: checker-internals.md
       - The Raft service: raft.md
       - Contributing: contributing.md
+
+extra:
+  # The pages of earlier releases, and where their addresses lead. scripts/mkdocs_hooks.py writes the redirects.
+  moved_pages:
+    audits.md: running.md#recovery
+    bug-reports.md: failures.md#write-a-bug-report
+    causes.md: failures.md#find-the-cause
+    container.md: environments.md#without-linux
+    data.md: workloads.md#deletes-and-large-values
+    fault-internals.md: architecture.md
+    files.md: checking.md#formats
+    leases.md: workloads.md#locks-and-leases
+    mappings.md: checking.md#check-your-own-log
+    nodes.md: faults.md#lost-and-damaged-data
+    porcupine.md: jepsen.md#porcupine
+    reports.md: failures.md#find-the-cause
+    reproduce.md: failures.md#replay
+    results.md: reference/stored-files.md
+    scale.md: campaigns.md#more-than-one-machine
+    secrets.md: failures.md#secrets
+    simulator-internals.md: architecture.md
+    ssh.md: environments.md#ssh
+    vm.md: environments.md#virtual-machine

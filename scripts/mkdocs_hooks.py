@@ -1,8 +1,8 @@
 """MkDocs hooks that turn the repository's Markdown, which is written for GitHub, into a self-contained site.
 
-MkDocs sees only docs/. These hooks add the README as the home page, the other pages at the top of the repository, and
-a page for each source file or directory that the manual links to. A link to a missing file is left as it is, so that
-the strict build reports it.
+MkDocs sees only docs/. These hooks add the pages that lie elsewhere, such as the README, a page for each source file or
+directory that the manual links to, and a redirect for each page that has moved. A link to a missing file is left as it
+is, so that the strict build reports it.
 """
 
 from __future__ import annotations
@@ -19,19 +19,24 @@ from mkdocs.structure.files import File, Files, InclusionLevel
 
 ROOT = Path(__file__).resolve().parents[1]
 DOCS = ROOT / "docs"
-TOP_PAGES = {
+OUTSIDE_PAGES = {
     ROOT / "README.md": "index.md",
     ROOT / "CONTRIBUTING.md": "contributing.md",
     ROOT / "CHANGELOG.md": "changelog.md",
+    ROOT / "checkers" / "README.md": "checker-internals.md",
+    ROOT / "raft_impl" / "README.md": "raft.md",
+    ROOT / "examples" / "README.md": "examples.md",
+    ROOT / "examples" / "raft_traces" / "README.md": "raft-traces.md",
 }
+"""The pages outside of docs/, with their names on the site."""
 LINK_PATH = re.compile(r"(?<=\]\()[^\s:#)]+(?=[#)])")
 LANGUAGES = {".py": "python", ".yml": "yaml", ".toml": "toml", ".sh": "sh", ".patch": "diff"}
 
 
 def site_path(path: Path) -> str:
     """Return the name that MkDocs knows a file or directory of the repository by."""
-    if path in TOP_PAGES:
-        return TOP_PAGES[path]
+    if path in OUTSIDE_PAGES:
+        return OUTSIDE_PAGES[path]
     if path.is_relative_to(DOCS):
         return path.relative_to(DOCS).as_posix()
     # Web servers often hide directories such as .github.
@@ -68,19 +73,28 @@ def format_source(path: Path, linked: set[Path]) -> Iterator[str]:
         yield f"- [{name}]({link})" if file in linked else f"- {name}"
 
 
+def format_redirect(target: str) -> str:
+    """Return a page that sends the browser on to `target`. The strict build verifies the link that it also has."""
+    address = target.replace(".md", ".html")
+    refresh = f'<meta http-equiv="refresh" content="0; url={address}">'
+    return "\n".join(["---", "search:", "  exclude: true", "---", refresh, "", f"This page has [moved]({target})."])
+
+
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Add the pages that are outside of docs/, and rewrite the links of all pages."""
     targets: set[Path] = set()
     for file in files.documentation_pages():
         file.content_string = rewrite_links(DOCS / file.src_uri, targets)
-    for page, name in TOP_PAGES.items():
+    for page, name in OUTSIDE_PAGES.items():
         files.append(File.generated(config, name, content=rewrite_links(page, targets)))
-    sources = {path for path in targets if path not in TOP_PAGES and not path.is_relative_to(DOCS)}
+    sources = {path for path in targets if path not in OUTSIDE_PAGES and not path.is_relative_to(DOCS)}
     # An example is there to be read in full. For a package, the list of its files is enough.
     sources |= {file for path in sources if path.is_relative_to(ROOT / "examples") for file in list_files(path)}
-    for path in sorted(sources):
+    for path in sorted(sources - OUTSIDE_PAGES.keys()):
         content = "\n".join(format_source(path, sources))
         files.append(File.generated(config, site_path(path), content=content, inclusion=InclusionLevel.NOT_IN_NAV))
+    for name, target in config.extra["moved_pages"].items():
+        files.append(File.generated(config, name, content=format_redirect(target), inclusion=InclusionLevel.NOT_IN_NAV))
     return files
 
 

@@ -13,6 +13,8 @@ import pytest
 import splitbrain
 from splitbrain import Check, Fault, NodeLocation, Operation, System, check
 from splitbrain.checkers.models import MODELS
+from splitbrain.harness import cli
+from splitbrain.harness.compose import system as compose
 from support import ROOT
 
 DOCS = ROOT / "docs"
@@ -26,6 +28,22 @@ def test_a_sample_prints_what_the_page_shows(capsys):
     (sample,) = SAMPLE.findall(page.read_text())
     exec(sample, {})
     assert f"\n{capsys.readouterr().out}```" in page.read_text()
+
+
+def test_the_logs_of_the_guide_are_invalid_as_it_shows(tmp_path, monkeypatch, capsys):
+    text = (DOCS / "checking.md").read_text()
+    registers, leases = re.findall(r"^```csv\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "ops.csv").write_text(registers)
+    (tmp_path / "leases.csv").write_text(leases)
+
+    assert cli.call(["check", "ops.csv"]) == 1
+    assert f"{capsys.readouterr().out}```" in text
+    assert cli.call(["check", "leases.csv"]) == 1
+
+
+def test_the_reference_names_every_key_of_the_compose_section():
+    assert [key for key in compose._KEYS if f"`{key}`" not in compose.ComposeSystem.__doc__] == []
 
 
 def test_the_samples_of_models_create_models():
@@ -45,20 +63,22 @@ def test_the_fragments_of_adapters_fit_the_interface():
     """They call a program that does not exist, so a stand-in for a node only checks the signature of `run`."""
     node = create_autospec(NodeLocation, instance=True)
     variables = {"Check": Check, "Fault": Fault, "System": System, "node": node}
-    for sample in SAMPLE.findall((DOCS / "extending.md").read_text()):
+    _whole_example, roles = SAMPLE.findall((DOCS / "systems.md").read_text())
+    for sample in [roles, *SAMPLE.findall((DOCS / "extending.md").read_text())]:
         exec(sample, variables)
 
     fault = variables["Failpoint"]()
     assert fault.start(node, [node]) is node.run.return_value
     fault.stop(node, [node])
     variables["ReplicasAgree"]().check([], {}, [node])
-    assert hasattr(System, "fatal_log_patterns")
-    assert all(map(re.compile, variables["fatal_log_patterns"]))
     for base, name, function in [
         (Fault, "start", type(fault).start),
         (Fault, "stop", type(fault).stop),
         (Check, "check", variables["ReplicasAgree"].check),
         (System, "role_commands", variables["role_commands"]),
+        (System, "add_member", variables["Kv"].add_member),
+        (System, "remove_member", variables["Kv"].remove_member),
+        (System, "transfer", variables["transfer"]),
     ]:
         assert list(inspect.signature(function).parameters) == list(inspect.signature(getattr(base, name)).parameters)
 

@@ -40,8 +40,10 @@ from support.preloaded import run_forked
 from support.real_runs import assert_correct_under_faults
 from support.sweeps import sweep
 
-DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
-GUIDES = [ROOT / "docs" / name for name in ("campaigns.md", "scale.md")]
+BESIDE_THE_CODE = [ROOT / name / "README.md" for name in ("checkers", "raft_impl", "examples", "examples/raft_traces")]
+DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")), *BESIDE_THE_CODE]
+REFERENCE = sorted((ROOT / "docs" / "reference").glob("*.md"))
+GUIDES = [ROOT / "docs" / name for name in ("campaigns.md", "failures.md")]
 """Documents whose every command is run."""
 QUICK_S = 30.0
 """Simulated seconds that take no longer than a test may."""
@@ -163,9 +165,7 @@ FAILING = {
         "splitbrain gate bug --write-baseline ",
         "splitbrain compare night bug",
     ],
-    "causes.md": ["splitbrain run --env sim --mutant Q1 "],
-    "reports.md": ["splitbrain run --env sim --mutant Q1 "],
-    "reproduce.md": ["splitbrain run --env sim --mutant C4 "],
+    "failures.md": ["splitbrain run --env sim --mutant Q1 ", "splitbrain replay store/latest"],
 }
 """The beginnings of the commands that show a failure, and so must exit with 1. Any other command must exit with 0."""
 
@@ -329,14 +329,19 @@ def test_nothing_is_installed_by_the_name_of_splitbrain_alone():
     assert {str(path): named.findall(text) for path, text in texts.items() if named.search(text)} == {}
 
 
-def test_the_documents_name_every_command():
-    """By itself or, where there is a target for it, by that."""
+def read_manual() -> str:
+    """Return the text of the guides and of the generated reference."""
+    return "".join(page.read_text() for page in [*DOCUMENTS, *REFERENCE])
+
+
+def test_the_guides_name_every_command():
+    """By itself or, where there is a target for it, by that target."""
     text = "".join(document.read_text() for document in DOCUMENTS)
     assert [name for name in COMMANDS if f"splitbrain {name}" not in text and f"make {name}" not in text] == []
 
 
-def test_the_documents_name_every_option():
-    text = "".join(document.read_text() for document in DOCUMENTS)
+def test_the_manual_names_every_option():
+    text = read_manual()
     named = set(re.findall(r"(?<![\w-])--[a-z][a-z-]*", text))
     missing = {name: [one for one in options_of(name) - named if one.startswith("--")] for name in COMMANDS}
     assert {name: options for name, options in missing.items() if options} == {}
@@ -346,19 +351,19 @@ INTERNAL = {"SPLITBRAIN_BUILT_IMAGES", "SPLITBRAIN_COMMAND_ID", "SPLITBRAIN_NAME
 """Variables that only splitbrain sets."""
 
 
-def test_the_documents_name_every_variable():
-    text = "".join(document.read_text() for document in DOCUMENTS)
+def test_the_manual_names_every_variable():
+    text = read_manual()
     sources = [path for name in ("harness", "raft_impl") for path in (ROOT / name).rglob("*.py")]
     used = {variable for path in sources for variable in re.findall(r'"(SPLITBRAIN_[A-Z_]+)"', path.read_text())}
     assert used - INTERNAL - set(re.findall(r"SPLITBRAIN_[A-Z_]+", text)) == set()
 
 
 REGISTERED = {
-    ("checker-internals.md", "engine"): [engine.name for engine in (*ENGINES_IN_ORDER, WING_GONG)],
+    ("../checkers/README.md", "engine"): [engine.name for engine in (*ENGINES_IN_ORDER, WING_GONG)],
     ("faults.md", "fault"): FAULTS,
     ("models.md", "model"): MODELS,
-    ("reports.md", "from top to bottom"): [chart.title.lower() for chart in CHARTS],
-    ("running.md", "environment"): ENVIRONMENTS,
+    ("failures.md", "from top to bottom"): [chart.title.lower() for chart in CHARTS],
+    ("environments.md", "environment"): ENVIRONMENTS,
     ("systems.md", "`--system`"): SYSTEMS,
     ("workloads.md", "workload"): WORKLOADS,
 }
@@ -391,12 +396,11 @@ def test_every_format_that_was_ever_written_has_a_row():
 
 def test_the_program_for_users_of_porcupine_runs():
     (program,) = re.findall(
-        r"```python\n(.*?)^```", (ROOT / "docs" / "porcupine.md").read_text(), re.MULTILINE | re.DOTALL
+        r"```python\n(.*?)^```", (ROOT / "docs" / "jepsen.md").read_text(), re.MULTILINE | re.DOTALL
     )
     exec(program, {})
 
 
-REFERENCE = sorted((ROOT / "docs" / "reference").glob("*.md"))
 PAGES = [*DOCUMENTS, *REFERENCE, ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md"]
 
 
@@ -447,6 +451,24 @@ def test_generated_headings_have_distinct_anchors(page):
 def test_the_readme_links_to_every_page():
     linked = {ROOT / link.partition("#")[0] for link in links_of(README)}
     assert set(PAGES) - linked == {README}
+
+
+NAMED_BY_RELEASES = ["api", "campaigns", "clients", "compatibility", "systems", "watches"]
+"""The pages to which the messages and the generated files of released versions refer."""
+
+
+def test_the_pages_that_releases_refer_to_stay():
+    assert [name for name in NAMED_BY_RELEASES if not (ROOT / "docs" / f"{name}.md").exists()] == []
+
+
+def test_the_source_refers_only_to_pages_that_exist():
+    folders = ("benchmarks", "checkers", "examples", "harness", "raft_impl", "ready")
+    files = [
+        path for folder in folders for path in (ROOT / folder).rglob("*") if path.suffix in (".py", ".in", ".toml")
+    ]
+    named = {page for path in files for page in re.findall(r"(?<![/\w])docs/[\w/-]+\.md", path.read_text())}
+    assert named
+    assert [page for page in named if not (ROOT / page).exists()] == []
 
 
 def test_there_is_something_to_check():

@@ -58,24 +58,48 @@ class ComposeSystem(System):
 
     The file's section `x-splitbrain` supplies the attributes that the class does not set. The methods `command` and
     `variables` override what the file says about a node.
+
+    The section has the keys `client` and `isolation`, and a key for each of these attributes:
+
+    - `nodes`, `port`, `jobs`, `reachable`, `data` and `copied`, which are described below
+    - what to test: `workloads`, `version`, `upgrade_image`, `max_value_bytes`, `max_keys` and `can_delete`
+    - the promises: `versions`, `promised_consistency`, `convergence_s`, `lease_s`, `lease_margin_s`, `redelivers`,
+      `session_scans`, `buffers_updates` and `may_rejoin_as_standby`
+    - the leader: `has_leader`, `has_failover`, `followers_may_read` and `election`
+    - the faults: `include_faults`, `exclude_faults` and `tolerated_faults`
+    - logs and exits: `logs`, `fatal_log_patterns`, `expected_exits` and `node_exit_is_failure`
+    - the timeouts: `operation_timeout_s`, `startup_timeout_s`, `recovery_timeout_s`, `status_timeout_s` and
+      `close_timeout_s`
     """
 
     compose: ClassVar[str | os.PathLike[str] | Sequence[str | os.PathLike[str]]]
     """The Compose file, relative to the adapter's file, or a list of files to merge."""
     nodes: ClassVar[Sequence[str]] = ()
-    """The services that get faults. Each of their replicas is a node. All other services are helpers."""
+    """The services that get faults, and to which clients connect. All other services are helpers. Include the member
+    that founds the cluster, and leave out spares that start no server. Each replica of a service is a node, such as
+    `kv-2`. `--nodes` changes the number of replicas, if there is only one service here or only one has
+    `deploy.replicas` or `scale`.
+    """
     port: ClassVar[int | Mapping[str, int]]  # type: ignore[assignment]
     """The port at which the nodes serve clients, or the port of each service in `nodes`."""
     jobs: ClassVar[Sequence[str] | None] = None
-    """The helpers that must finish successfully before clients and faults begin. By default, they are guessed."""
+    """The helpers that must finish successfully before clients and faults begin. If such a job fails or outlasts the
+    startup timeout, the run stops. By default, a run guesses: it waits for a helper without ports that has a name such
+    as `init` or `migrate`, or that depends on a node and has no health check or restart policy. If a guessed job fails,
+    the run warns and continues.
+    """
     reachable: ClassVar[Sequence[str]] = ()
     """The helpers that no partition separates from a node."""
     data: ClassVar[Sequence[str]] = ()
     """Directories in each node's container that hold its data, in addition to its volumes."""
     copied: ClassVar[Sequence[str]] = ()
-    """Bind-mounted directories, relative to the Compose file, that a run gets as copies instead of empty."""
+    """Bind-mounted directories, relative to the Compose file, that a run gets as copies instead of empty. List a node's
+    data directory here to begin with what you have put into it. Otherwise a directory counts as data, and starts empty,
+    if only one node writes to it or if the image declares a volume there, unless it seems to hold programs or
+    configuration.
+    """
     project: ClassVar[Project | None] = None
-    """The resolved file. The harness sets this attribute."""
+    """The resolved file. splitbrain sets this attribute."""
     _from_section: ClassVar[set[str]]
     """The attributes that this class got from its section. The section of a subclass may override them."""
 

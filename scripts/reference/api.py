@@ -80,15 +80,15 @@ API_PAGES = (
         "strategies.md",
         "splitbrain.strategies",
         "Strategies for hypothesis, which must be installed. "
-        "[Testing with pytest](../pytest.md#let-hypothesis-choose-the-faults) has an example.",
+        "[Test with pytest](../pytest.md#let-hypothesis-choose-the-faults) has an example.",
         ("histories", "linearizable_histories", "schedules"),
     ),
     ApiPage(
         "raft-client.md",
         "splitbrain.raft_impl.client",
-        "The client of the [built-in Raft service](../raft.md). It finds the leader, follows redirects, and performs "
-        "one operation at a time. An operation that does not succeed raises `OperationFailedError` or "
-        "`OperationUnknownError`, with an [error code](../raft.md#errors).",
+        "The client of the [built-in Raft service](../../raft_impl/README.md). It finds the leader, follows "
+        "redirects, and performs one operation at a time. An operation that does not succeed raises "
+        "`OperationFailedError` or `OperationUnknownError`, with an [error code](../../raft_impl/README.md#errors).",
         ("Client", "OperationError", "OperationFailedError", "OperationUnknownError"),
     ),
 )

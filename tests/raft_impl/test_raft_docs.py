@@ -1,4 +1,4 @@
-"""docs/raft.md says what the code does: its tables are those of the code, and its example runs."""
+"""raft_impl/README.md says what the code does: its tables are those of the code, and its example runs."""
 
 import re
 import subprocess
@@ -12,7 +12,7 @@ from splitbrain.raft_impl.errors import ERRORS
 from splitbrain.raft_impl.types import Reply, Request, Status
 from support import ROOT
 
-DOCUMENT = ROOT / "docs" / "raft.md"
+DOCUMENT = ROOT / "raft_impl" / "README.md"
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +45,7 @@ def test_every_option_is_an_option_of_the_command(text):
 
 def test_the_example_is_valid_python(text):
     (example,) = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
-    compile(example, "docs/raft.md", "exec")
+    compile(example, "raft_impl/README.md", "exec")
 
 
 def test_every_test_and_file_named_for_a_section_exists(text):

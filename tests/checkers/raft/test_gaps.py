@@ -11,7 +11,7 @@ from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.errors import UsageError
 from support import ROOT
 
-GUIDE = (ROOT / "docs" / "raft-traces.md").read_text()
+GUIDE = (ROOT / "examples" / "raft_traces" / "README.md").read_text()
 SCHEMA = json.loads((ROOT / "docs" / "raft-trace.schema.json").read_text())
 
 

@@ -29,7 +29,6 @@ from splitbrain.harness.stored_runs.artefact import first_signature, read_artefa
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.timeline.build import timeline
-from support import ROOT
 
 MS = 1_000_000
 
@@ -221,13 +220,6 @@ def test_a_timeline_survives_damaged_traces_and_stays_short(failed):
     (run / "n2" / "trace.jsonl").write_text('{"node":"n2","kind":"boot","time_ns":1}\n' * 1000)
     kinds = [moment.kind for moment in timeline(run)]
     assert (len(kinds) < 50, kinds.count("omitted"), kinds[-1]) == (True, 1, "violation")
-
-
-def test_the_example_in_the_manual_passes():
-    manual = (ROOT / "docs" / "reproduce.md").read_text()
-    names = {}
-    exec(manual.split("```python\n")[1].split("```")[0], names)
-    assert names["run"].verdict == "valid"
 
 
 @pytest.mark.integration

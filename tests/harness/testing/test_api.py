@@ -10,7 +10,7 @@ import splitbrain
 from support import ROOT
 
 PAGE = (ROOT / "docs" / "api.md").read_text()
-DOCUMENTS = [ROOT / "README.md", *(path for path in (ROOT / "docs").glob("*.md") if path.name != "raft.md")]
+DOCUMENTS = [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]
 TEXTS = [*DOCUMENTS, ROOT / "harness" / "report" / "regression.py"]
 IMPORT = re.compile(r"^\s*(?:from (splitbrain[\w.]*) import (.+)|import (splitbrain[\w.]*))$", re.MULTILINE)
 ALLOWED = {"splitbrain.raft_impl.client", "splitbrain.systems"}

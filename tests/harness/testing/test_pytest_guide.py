@@ -12,7 +12,7 @@ pytest_plugins = ["pytester"]
 
 TEXT = (ROOT / "docs" / "pytest.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```", TEXT, re.MULTILINE | re.DOTALL)
-HISTORY, _, MARKER, PROPERTY = EXAMPLES  # the second one needs a server: see test_recorder.py
+HISTORY, _, MARKER, EXPLICIT, PROPERTY = EXAMPLES  # the second one needs a server: see test_recorder.py
 
 
 @pytest.fixture
@@ -47,6 +47,12 @@ def test_and_fails_with_the_bug_that_is_named(tried):
     result = tried(MARKER.replace("nodes=3,", 'nodes=3, mutant="Q1",'))
     result.assert_outcomes(failed=3)
     result.stdout.fnmatch_lines(["*- splitbrain -*", "run directory *", "artefact *", "to replay *", "to run again *"])
+
+
+def test_the_explicit_faults_and_operations_pass():
+    names = {}
+    exec(EXPLICIT, names)
+    assert names["run"].verdict == "valid"
 
 
 @pytest.mark.slow

@@ -152,7 +152,7 @@ PLANS = {
         f"{path.name} {number}": block.split("```")[0]
         for path in DOCUMENTS
         for number, block in enumerate(path.read_text().split("```toml\n")[1:], 1)
-        if path.name not in ("scenarios.md", "mappings.md")
+        if path.name not in ("scenarios.md", "checking.md")
     },
 }
 """The plans that we hand out, in files and in documents."""
