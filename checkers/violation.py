@@ -119,78 +119,107 @@ class Violation:
 
 
 class WindowOperation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An operation of a counterexample, as plain data. `text` and `when` are formatted for people.
-
-    `result` is unset if the reply only acknowledged the operation. Times are in the unit of the history, and lines
-    refer to its file. Ranks order all calls and returns; `return_rank` is None if the operation never returned. `cut`
-    names the fields whose values were too long, and were replaced by a truncated string.
-    """
+    """An operation of a counterexample, as plain data. Times are in the unit of the history."""
 
     text: str
+    """The operation, formatted for people."""
     when: str
+    """The times of its call and its return, formatted for people."""
     process: Process
+    """The process that performed the operation."""
     f: str
+    """The name of the operation."""
     key: Key = None
+    """The key that the operation acted on."""
     value: Any = UNSET
+    """The operation's argument."""
     result: Any = UNSET
+    """The operation's return value. It is absent if the reply only acknowledged the operation."""
     status: Status
+    """How the operation ended: `ok`, `fail` if it certainly had no effect, or `info` if its effect is unknown."""
     error: str | None = None
+    """Why the operation did not succeed."""
     version: int | None = None
+    """The register's version, if the reply had a version."""
     actual: Any = UNSET
+    """The value that a failed operation observed, such as the value that made a cas fail."""
     cut: Sequence[str] = ()
+    """The fields whose values had more than 4,000 bytes, and were replaced by a short string."""
     call_time: int | float | None = None
+    """When the operation was invoked."""
     return_time: int | float | None = None
+    """When the operation returned."""
     line: int = 0
+    """The line of the invocation in the history's file."""
     return_line: int = 0
+    """The line of the completion in the history's file."""
     call_rank: int
+    """The position of the call in the order of all calls and returns."""
     return_rank: int | None = None
+    """The position of the return in the same order. It is absent if the operation never returned."""
 
 
 class Step(msgspec.Struct, frozen=True):
-    """A step of a partial linearization: an index into the counterexample, and the state after that operation."""
+    """A step of a partial linearization."""
 
     operation: int
+    """The index of the operation in the counterexample's `window`, counted from 0."""
     leaves: str
+    """The state of the model after that operation."""
 
 
 class Precedence(msgspec.Struct, frozen=True):
-    """A value that must come before another one, and why."""
+    """An edge in a cycle of a register's values: one value must have been written before another value."""
 
     before: str
+    """The value that must have been written first."""
     after: str
+    """The value that must have been written later."""
     why: str
+    """The reason in words."""
 
 
 class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexample", tag_field="kind"):
-    """A violation as plain data of bounded size. It is stored in `results.json`, and reports and diagrams are built on
-    it.
-
-    - `rule` and `shape` form the failure's signature.
-    - `window` holds the operations of the counterexample. Of a very large one, only the first and last are kept, and
-      `left_out` counts the others. `shortest` is true if no further deletion leaves a counterexample.
-    - `blocked` is the operation that cannot be linearized, and `operations` the number called before it returned.
-    - `states` holds the first few of the `state_count` states that all those operations allow, not only `window`.
-    - `order` is a longest partial linearization of `window` that `blocked` cannot follow; empty if operations are left
-      out or none was found.
-    - `cycle` lists values each of which would have to precede the next.
-    - `writers` are operations outside of `window` that wrote its values, and that `cycle` cites.
-    """
+    """Operations that show that a history is not linearizable, as plain data of bounded size."""
 
     rule: str
+    """The rule that was violated, such as `stale read`. It goes into the signature."""
     shape: str
+    """The signature's detail. It may be empty."""
     sentence: str
+    """The explanation in words."""
     model: str
+    """The name of the model."""
     key: Key
+    """The key whose history is not linearizable."""
     blocked: WindowOperation
+    """The operation that cannot be linearized."""
     window: Sequence[WindowOperation]
+    """The operations that contradict each other. If there are more than 100, only the first 50, the last 50 and
+    `blocked` are stored.
+    """
     left_out: int = 0
+    """How many operations were left out of `window`."""
     shortest: bool
+    """True if no further operation can be removed from the counterexample."""
     operations: int
+    """How many operations had been invoked when the violation became certain, which is when `blocked` returned."""
     states: Sequence[str] = ()
+    """The states that the model could have been in when `blocked` returned. They follow from all earlier operations,
+    and not only from `window`. Only the first 100 states are stored.
+    """
     state_count: int = 0
+    """The number of all such states."""
     order: Sequence[Step] = ()
+    """A legal order of as many operations of `window` as possible, which `blocked` cannot legally follow. It is empty
+    if operations were left out, or if no order was found.
+    """
     cycle: Sequence[Precedence] = ()
+    """For a register, a cycle of values that shows the contradiction. Each value must have been written before the next
+    value, and the last value before the first.
+    """
     writers: Sequence[WindowOperation] = ()
+    """The writes outside `window` that `cycle` cites for the values in `window`."""
 
     def __post_init__(self) -> None:
         if not all(0 <= step.operation < len(self.window) for step in self.order):

@@ -57,12 +57,20 @@ class Gap(Struct, frozen=True):
 
 
 class WarningRow(Struct, frozen=True):
-    """The first of a run's warnings with this `name`, as stored in `results.json`. See `Gap` for the fields."""
+    """The first of a run's warnings that have the same name."""
 
     name: str
+    """The name by which a baseline accepts the warning. It is the warning's topic, or it names a part of a large topic,
+    as `audit: reads failed` does.
+    """
     may_be_damage: bool
+    """True if the system did something suspicious, which a correct system might do too. Otherwise the warning is a
+    note, and says only that the run tested less than it could.
+    """
     message: str
+    """What happened, or what was not tested."""
     advice: str = ""
+    """What you can do about it."""
 
 
 def select_gaps(gaps: Iterable[Gap], effect: Effect) -> list[Gap]:
@@ -95,7 +103,50 @@ def derive_untried(gaps: Iterable[Gap]) -> list[str]:
 
 
 def derive_warnings(gaps: Iterable[Gap]) -> dict[str, str]:
-    """Return one text for each topic."""
+    """Return one text for each topic.
+
+    The field `warnings` of the results maps each topic to a text. Later releases may add topics. A warning about one
+    round stays, even if later rounds give no reason for it.
+
+    - `leader`: The leader never changed.
+    - `files`: No file was renamed, deleted or truncated.
+    - `protocol`: The requests to a helper were named only by their sizes.
+    - `deletes`, `sizes`, `preload`: The run lacked deletes, large values or preloaded keys.
+    - `actions`: No run of a campaign had an action, such as a compaction or a membership change.
+    - `max_keys`, `may_rejoin_as_standby`: The run did not respect this attribute of the adapter.
+    - `lease`: The lease was too long for a fault to outlast it.
+    - `expiry`: No lease was seen to end.
+    - `audit`: The audit could not confirm something.
+    - `silent`: A node answered no client after the faults.
+    - `members`: A membership change could not be confirmed.
+    - `shutdown`: A node ignored SIGTERM.
+    - `damage`: A node did not recover from a loss of data.
+    - `addresses`: A node came back at another address.
+    - `profile NAME`: The profile was not tested.
+    - `profiles`: A campaign had no run of some profile, or left some actions uncalled.
+    - `episodes`: A profile had too few episodes, or left the writes to a helper undisturbed.
+    - `avoided POINT`, `missed POINT`: A crash point that had failed before was avoided, or was not reached.
+    - `context`: A crash point was hit in another context than the recorded context.
+    - `points`: The store could not remember the crash points.
+    - `action NAME`: The action was skipped even when nothing disturbed it.
+    - `avoided ACTION`, `missed ACTION`: An action that had failed before under some condition was avoided, or could not
+      be repeated.
+    - `failover`: The episodes did not wait for a failover.
+    - `checks`, `workload`, `client`: The test does less than it could, because the custom checks, the workload or the
+      client lack something.
+    - `after_start`: This method of the adapter was not called, because it has other parameters or because the simulated
+      Raft has no processes.
+    - `project`: The Compose project has a risky setting.
+    - `subnet`: The subnet of the Compose project was not free.
+    - `service NAME`: Something is wrong with this helper.
+    - `proxy`: An attached container has a proxy, through which it could bypass a partition.
+    - `missing files`: The virtual machine lacks a file that a program may need.
+    - `closing-faults`: A fault that `--closing-faults` names in order to read every node's copy is impossible.
+    - `look-for`: The run failed, but not in the way that `--look-for` names.
+    - `load`: A failure rests on a timeout that expired on an overloaded machine.
+    - `evidence`: A log or another file could not be saved.
+    - `teardown`: Something could not be removed or undone.
+    """
     by_topic: dict[str, list[Gap]] = {}
     for gap in select_gaps(gaps, Effect.WARN):
         by_topic.setdefault(gap.topic, []).append(gap)

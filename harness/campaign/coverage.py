@@ -33,18 +33,20 @@ _MAX_POINTS = 2000
 
 
 class SystemCoverage(msgspec.Struct, frozen=True, kw_only=True):
-    """What the runs of one system exercised.
-
-    `failovers` is None if no run knew its leader, and `points` if none had the disk layer. `points_left` counts
-    those that were seen but not hit, and `profiles` counts runs. `conditions` has each action under each condition.
-    """
+    """What the runs of one system exercised."""
 
     failovers: Count | None = None
+    """How often another node was seen to take over as the leader. None if no run knew its leader."""
     profiles: Mapping[str, Count] = {}
+    """The number of runs of each profile."""
     points: Sequence[PointRow] | None = None
+    """The crash points of all runs, up to 2,000. None if no run had the disk layer or the link layer."""
     points_left: Count | None = None
+    """How many of these crash points were seen, but never hit."""
     warnings: Mapping[str, str] = {}
+    """The first warning on each topic, and the warnings about what all runs lacked."""
     conditions: Sequence[PairRow] = ()
+    """Each action under each condition."""
 
 
 def measure_coverage(rows: Iterable[Row]) -> dict[str, SystemCoverage]:

@@ -1,16 +1,26 @@
 """The directory of a campaign: its definition, and a directory for each of its runs.
 
-    STORE/<campaign>/campaign.json      the definition: plan, cells, seeds, shard; written once
-    STORE/<campaign>/<job>/job.json     the run's assignment; written before the run starts
-    STORE/<campaign>/<job>/check.state  whether the run found a violation, in case it cannot save its results
-    STORE/<campaign>/<job>/row.json     the run's outcome; written last
-    STORE/<campaign>/<job>.2/           the second attempt, after the first was interrupted
-    STORE/<campaign>/summary.json       the summary that the campaign printed at its end
-    STORE/<campaign>/report.md          the report in Markdown
-    STORE/<campaign>/report.html        the report in HTML
+A campaign has a directory such as `store/night-20260102T030405.678Z`. The following files are its only state, so
+whenever the campaign is killed, they show which runs had finished and which were in progress.
 
-These files are the only state. Whenever the process is killed, they show which runs had finished and which were in
-progress.
+- `campaign.json`: The plan, the cells and the seeds. The file is written once.
+- `003-17/`: The run of cell 3 with seed 17. It has the files of a run, and the next four files.
+- `003-17/job.json`: The cell and the seed of the run. The file is written before the run starts.
+- `003-17/output.txt`: What the run printed.
+- `003-17/check.state`: Whether the run has found a violation, in case the run cannot save its results.
+- `003-17/row.json`: The outcome of the run. The file is written last.
+- `003-17/shrunk/`: The shrunk run, if the campaign has shrunk the failure.
+- `003-17.2/`: The second attempt at the run, after the first attempt was interrupted.
+- `summary.json`: The result of the campaign, as `--json` prints it.
+- `report.md`, `report.html`: The campaign's report. The HTML version links to the runs.
+
+Two other places in a store are internal. `catalogue.sqlite` is an index of all runs, which `splitbrain runs --reindex`
+rebuilds. The files `.points/*.json` remember the crash points that were seen and tried, and the actions that were
+called under conditions.
+
+A store may come from anywhere, so splitbrain treats its files as untrusted, and writes nothing outside the store. It
+refuses a record, such as a run's results, that is larger than 64 MiB, or than `SPLITBRAIN_MAX_RECORD_BYTES` if you set
+that variable. If the files of a run are missing, damaged or contradictory, the verdict of its campaign is unknown.
 """
 
 from __future__ import annotations
@@ -61,23 +71,33 @@ Shard = tuple[Index, Index]
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of `campaign.json`, which determines the campaign's jobs.
-
-    `failed` lists earlier failures, which are run first. `shard` is (index, count). For a merged campaign, `parts`
-    lists the shards that it was merged from. `names_faults` is that of the plan as the user wrote it.
-    """
+    """The definition of a campaign, which determines all of its runs."""
 
     schema: Integer = SCHEMA
+    """The number of the file's format."""
     campaign: NameOrNone
+    """The name of the campaign's directory."""
     plan: dict[str, Any]
+    """The plan, with the keys of a plan file. A plan that explores without a time limit is stored without a time limit.
+    Before 0.3.0, a plan had no `client`, `preload`, `look_for`, `revision`, `budget.until_all_hit` or
+    `gate.fail_on_warnings`.
+    """
     cells: list[Cell]
+    """Every combination of the values of the plan's axes."""
     seeds: list[Seed]
+    """The seeds with which each cell is run."""
     failed: list[tuple[Cell, Seed]] = []
+    """The cell and the seed of each earlier failure. These runs come first."""
     shard: Shard = (1, 1)
+    """The number of this shard, and the number of all shards."""
     parts: list[Shard] = []
+    """For a merged campaign, the shards that it was merged from."""
     began: Timestamp
+    """When the campaign began, in seconds since 1970."""
     version: str = VERSION
+    """The version of splitbrain."""
     names_faults: bool = False
+    """Whether the plan, as you wrote it, gave `nemesis`."""
 
     def load_plan(self) -> Plan:
         """Return the plan, validated like one from a user. Raises `UsageError`."""

@@ -15,44 +15,57 @@ from splitbrain.harness.stored_runs.row import Row, count_outcomes
 
 
 class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One run in a campaign's summary.
-
-    `other_signatures` are the signatures of the violations after the first. `same_check_signatures` are those among
-    them that come from the same check as `signature`. `point` is the last crash point before a failure.
-    `shortened_to_s` is the time limit of a run that was shortened to fit the budget.
-    """
+    """One run in a campaign's summary."""
 
     run: str
+    """The path of the run's directory."""
     env: str
+    """The environment of the run."""
     seed: Integer | None
+    """The seed of the run."""
     verdict: str
+    """The outcome of the run, as in `row.json`."""
     signature: str | None
+    """The signature of the first violation, as text."""
     seconds: float
+    """How long the run took."""
     cell: str
+    """The options of the run, in one line."""
     ended: str
+    """How the run's process ended, as in `row.json`."""
     other_signatures: tuple[str, ...] = ()
+    """The signatures of the violations after the first."""
     same_check_signatures: tuple[str, ...] = ()
+    """The entries of `other_signatures` that come from the same check as `signature`."""
     profile: str | None = None
+    """With `--nemesis explore`, the profile that the run really had."""
     point: str | None = None
+    """The last crash point before the failure."""
     shortened_to_s: float | None = None
+    """The time limit of a run that was shortened to fit the budget."""
 
 
 class Summary(msgspec.Struct, frozen=True):
-    """The result of a campaign, as in `summary.json`. `runs` has fewer than `planned` if a budget ended the campaign.
-
-    `missing` lists the runs that are absent, unreadable or contradictory; with any of them the verdict is not valid.
-    `tested` names the systems, and `coverage` says what the runs exercised in each. `warnings` are those of all runs.
-    """
+    """The result of a campaign. `splitbrain campaign --json` prints the same object."""
 
     campaign: str
+    """The path of the campaign's directory."""
     verdict: Verdict
+    """The worst verdict of all runs. A run that crashed or is inconclusive counts as unknown."""
     counts: Mapping[str, Count]
+    """The number of runs with each outcome."""
     planned: Count
+    """The number of runs that were planned."""
     runs: Sequence[RunSummary]
+    """The runs that were made. There are fewer than `planned` if a budget ended the campaign."""
     missing: Sequence[str] = ()
+    """The runs whose files are absent, unreadable or contradictory. If there are any, the verdict is not valid."""
     tested: Sequence[str] = ()
+    """A description of each system that was tested."""
     coverage: Mapping[str, SystemCoverage] = {}
+    """What the runs exercised, for each system."""
     warnings: Sequence[WarningGroup] = ()
+    """The warnings of all runs, with one entry for each kind."""
 
 
 def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], missing: Sequence[str]) -> Summary:

@@ -15,15 +15,16 @@ from splitbrain.harness.stored_runs.row import Row
 
 
 class WarningGroup(WarningRow, frozen=True, kw_only=True):
-    """The runs of one `system` whose warnings have the same name. The texts are those of the earliest `run`.
-
-    `known` is true if the baseline accepts the warning.
-    """
+    """The runs of one system that have a warning with the same name. The texts come from the earliest run."""
 
     system: str
+    """The system that the runs tested."""
     count: Count
+    """The number of runs that have the warning."""
     run: str
+    """The earliest of these runs."""
     known: bool = False
+    """True if the baseline accepts the warning."""
 
 
 def list_warnings(rows: Iterable[Row]) -> Iterator[tuple[Row, WarningRow]]:

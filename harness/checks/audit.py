@@ -21,21 +21,26 @@ AUDIT = "audit"
 
 
 class Audit(Struct, frozen=True):
-    """A summary of the last examination of a run, as stored in `results.json`.
-
-    - `keys` counts the keys that were read, and `keys_by_node` those that were read through each node.
-    - `successes` has the nodes at which each kind of operation succeeded.
-    - `left_out` counts the keys that any examination had no time to read through some node.
-    - `unconfirmed` says what else any examination could not look at.
-    - `obligations` are those of the audit, and the unmet obligations of earlier audits. Early revisions have none.
-    """
+    """A summary of the last audit of a run, or of its final reads if the run has no audit."""
 
     keys: int
+    """How many keys were read, including the keys that the audit itself wrote."""
     keys_by_node: Mapping[Node, int]
+    """How many keys were read through each node."""
     successes: Mapping[str, Sequence[Node]]
+    """The nodes at which each kind of operation succeeded. A transaction counts as a `commit` if it writes, and
+    otherwise as a `read`.
+    """
     left_out: int = 0
+    """How many keys were not read through some node for lack of time, in any round."""
     unconfirmed: Sequence[str] = ()
+    """What else could not be confirmed, in any round. An entry names its round, unless it also applies to the last
+    audit.
+    """
     obligations: Sequence[Obligation] = ()
+    """What the audits checked: first everything that earlier audits did not confirm, and then everything that the last
+    audit checked. The list is empty before revision 6.
+    """
 
 
 def summarize_obligations(test: Test, obligations: Iterable[Obligation]) -> Audit:

@@ -173,11 +173,14 @@ def _describe_unproved_fault(row: FaultRow) -> str:
 
 
 class ErrorShare(msgspec.Struct, frozen=True):
-    """An error message, how often it occurred, and that count as a fraction of all operations."""
+    """An error that clients got, and how often they got it."""
 
     error: str
+    """The name of the operation and the error message, or `other errors`."""
     count: int
+    """How many operations had this error."""
     share: float
+    """That count as a fraction of all operations."""
 
 
 def error_shares(events: Iterable[Event], operations: int) -> list[ErrorShare]:

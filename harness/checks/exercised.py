@@ -42,35 +42,48 @@ PROTOCOL = "protocol"
 
 
 class Request(msgspec.Struct, frozen=True):
-    """Something that was asked of a run: a fault, a profile, a layer, or the retry of a point or an action that failed.
-
-    A request that happened has a `count` and `evidence`. Otherwise, `skipped` says why it did not happen. A campaign
-    passes its gate only if each required request happened in some run.
-    """
+    """Something that a run was asked to test. Either it has a `count` and `evidence`, or it was `skipped`."""
 
     kind: str
+    """`fault`, `profile` or `layer`; `point` for another attempt at a crash point that has failed before; or `action`
+    for another attempt at an action under a condition that has failed before.
+    """
     name: str
+    """The name of the fault, the profile, the layer, the crash point or the action."""
     is_required: bool = False
+    """If true, a campaign passes its gate only if this happened in some run. That holds for everything that you name,
+    and for the faults of `all` that only this machine cannot inject.
+    """
     count: Count = 0
+    """How often it happened."""
     evidence: str = ""
+    """What shows that it happened."""
     skipped: str = ""
+    """Why it did not happen."""
 
 
 class PointRow(msgspec.Struct, frozen=True):
-    """A crash point, how often the nodes came to it, and how often a fault was injected while one was held there."""
+    """A crash point, and how well it was tested."""
 
     point: str
+    """The name of the crash point."""
     seen: Count
+    """How often the nodes came to the point."""
     hit: Count = 0
+    """How often a fault was injected while a node waited at the point."""
 
 
 class PairRow(msgspec.Struct, frozen=True):
-    """An action under a condition, and the `episodes` that it had. It `is_left` if no run of the store has done it."""
+    """An action under a condition, and how well it was tested."""
 
     action: str
+    """The name of the action."""
     condition: str
+    """The name of the condition."""
     episodes: Count = 0
+    """How many episodes had this action under this condition."""
     is_left: bool = True
+    """True if no run of the store has done this action under this condition."""
 
 
 def report_unmet(kind: str, name: str, reason: str, is_required: bool = False) -> Gap:

@@ -25,19 +25,26 @@ _COMPARED_LENGTH = 100
 
 
 class ExitRow(msgspec.Struct, frozen=True, kw_only=True):
-    """An exit that no fault explains, as stored in `results.json`. `time` is in seconds since the start of the run.
-
-    `status` is 128 plus the signal's number if a signal ended the process. `cause` is the line that explains the exit.
-    """
+    """An exit of a node's process that no fault explains."""
 
     node: str
+    """The node whose process exited."""
     role: str | None = None
+    """The role of the process, if the node has several processes."""
     time: float
+    """When the exit was noticed, in seconds since the start of the run. On real nodes, that is up to about a second
+    late.
+    """
     status: int
+    """The exit status, or 128 plus the signal's number if a signal ended the process."""
     signal: str | None = None
+    """The name of the signal that ended the process, if any."""
     is_failure: bool
+    """Whether this exit makes the run invalid."""
     last_lines: Sequence[str] = ()
+    """The last lines that the node had printed."""
     cause: str | None = None
+    """The line of that output which best explains the exit, such as the message of a panic."""
 
 
 def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:

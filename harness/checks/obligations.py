@@ -38,51 +38,62 @@ READS: Final = "reads"
 CATCH_UP: Final = "catch-up"
 """A node whose reads may lag shows every acknowledged update."""
 LEADER: Final = "leader"
-"""The keys are read while a node leads, so that the answers come from its own copy."""
+"""The keys are read through a node while it leads, so that the answers come from its own copy."""
 RESTART: Final = "restart"
 """All nodes are restarted before the keys are read again, so that the answers come from their disks."""
 CUSTOM_FAULT: Final = "custom fault"
-"""A custom fault that had worked, and whose last call at a node has failed, works there again."""
+"""A custom fault that had worked, and whose last call at a node has failed, works at that node again."""
 
 MORE_TIME_ADVICE: Final = "raise --recovery-timeout to read more"
 NEVER_SERVED_ADVICE: Final = "run `splitbrain try` to see whether it works without faults"
 
 
 class Evidence(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Where an obligation has failed: a key with its last acknowledged update, and a node with its typical error."""
+    """Where the cluster has failed to meet a requirement of the audit."""
 
     key: Key = None
+    """The key on which the cluster failed."""
     last_update: str = ""
+    """The last acknowledged update of that key."""
     node: Node | None = None
+    """The node that failed."""
     error: str = ""
+    """A typical error of that node."""
 
 
 class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Something that a healed cluster has to do, and its outcome.
-
-    - `kind` is the kind of operation, or the name of the custom fault, if the `topic` is about one.
-    - `nodes` have met the obligation, or else were asked to. `keys` counts the keys on which it was met.
-    - `if_failed` is what a failure does to the run. An obligation that was not tried causes a warning.
-    - `problem` says why the obligation was not met, unless another failure is the reason. `advice` says what to do.
-    - `rule` goes into the signature of a failure, and must never change.
-    - `variant` sets a warning apart from the other warnings of its topic, and goes into its name.
-    - `unserved` has the keys on which `EVERY_KEY` has failed.
-    - `is_blocked` says that another failure of the run has kept the obligation from being tried, or from being decided.
-    """
+    """Something that the audit requires of a healed cluster, and whether the cluster did it."""
 
     topic: str
+    """What had to happen, as listed under "Topics of the audit"."""
     outcome: Literal["met", "failed", "not tried"]
+    """Whether it happened."""
     kind: str = ""
+    """The kind of operation, or the name of the custom fault. For the topic `leader`, it is `after restart` if the
+    reads came after the restart of all nodes.
+    """
     nodes: tuple[Node, ...] = ()
+    """The nodes that did what was required, or else the nodes that were asked to."""
     keys: int = 0
+    """The number of keys on which the requirement was met."""
     if_failed: Literal["invalid", "unknown", "warning"] = "invalid"
+    """What a failure does to the run. If the field is absent, a failure makes the run invalid. A requirement that was
+    not tried causes a warning.
+    """
     problem: str = ""
+    """What went wrong or was left out, unless another failure is the reason."""
     advice: str = ""
+    """What to do about the problem."""
     rule: str = ""
+    """The text that goes into the signature of a failure. It never changes between releases."""
     evidence: Evidence | None = None
+    """Where the requirement was not met."""
     unserved: Sequence[Key] = ()
+    """For the topic `every key`, the keys that no node served."""
     variant: str = ""
+    """What sets a warning apart from the other warnings of its topic. It goes into the name of the warning."""
     is_blocked: bool = False
+    """True if another failure of the run kept the requirement from being tried or decided."""
 
 
 def combine_met(obligations: Iterable[Obligation]) -> list[Obligation]:

@@ -27,20 +27,26 @@ from splitbrain.harness.systems.program import Program
 
 
 class Round(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One round of a scenario. Times are in seconds since the start of the run, and `end` is after its final reads.
-
-    `nodes` lists the leader and then the followers, if the system has a leader. `problem` says why a step failed.
-    `steps` repeat the round, if it has others than the test's scenario: they were drawn, or name the points reached.
-    `delays` are the waits that no step has asked for, and `condition` is that of an episode of `explore`.
+    """One round of a scenario, or one episode of `--nemesis explore`. Times are in seconds since the start of the
+    run.
     """
 
     begin: Second
+    """When the round began."""
     end: Second
+    """When the round ended, which is after its final reads."""
     nodes: tuple[Node, ...] = ()
+    """The leader and then the followers, if the system has a leader."""
     problem: str | None = None
+    """Why a step failed, if a step did."""
     steps: tuple[str, ...] = ()
+    """The steps that repeat the round, if they differ from the test's scenario: either they were chosen at random, or
+    they name the crash points that were reached.
+    """
     delays: tuple[Delay, ...] = ()
+    """The steps that had to wait, although the scenario did not ask them to."""
     condition: str | None = None
+    """The condition of an episode."""
 
 
 def measure_rounds(rounds: Sequence[Round]) -> float:

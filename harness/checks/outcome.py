@@ -1,8 +1,7 @@
 """The outcome of one check of a run, and the structured form of its `violation`, as stored in `results.json`.
 
-Each kind of violation has a `rule` and optionally a `shape`, which make up its signature. Baselines store these, so
-they must never change, while sentences may be reworded. `legacy_rule` is the rule that earlier releases gave the same
-violation, and `legacy_shape` the crash point that they blamed, if that is not its `shape`.
+Each kind of violation has a `rule` and optionally a `shape`, which make up its signature. Baselines store these two
+fields, so they must never change, while sentences may be reworded.
 """
 
 from __future__ import annotations
@@ -34,65 +33,91 @@ baseline entry without a scope would accept all the other failures too.
 
 
 class BrokenInvariant(msgspec.Struct, frozen=True):
-    """An invariant of Raft, the section of the paper that requires it, and the trace records that contradict it."""
+    """An invariant of Raft that did not hold."""
 
     name: str
+    """The name of the invariant."""
     section: str
+    """The section of the Raft paper that requires the invariant."""
     rule: str
+    """The text that goes into the signature."""
     sentence: str
+    """The explanation in words."""
     records: Sequence[str]
+    """The trace events that show the violation."""
 
 
 class BrokenInvariants(Identity, frozen=True, kw_only=True, tag="invariants", tag_field="kind"):
-    """A violation of Raft's invariants. `rule` is the rule of the first invariant that did not hold.
-
-    `time_ns` is the time of that invariant's last record, if the traces share the clock of the history.
-    """
+    """A violation of Raft's invariants. Its `rule` is the rule of the first invariant that did not hold."""
 
     invariants: Sequence[BrokenInvariant]
+    """The invariants that did not hold."""
     time_ns: int | None = None
+    """The time of the last trace event that shows the first violation. None unless the traces share the clock of the
+    history.
+    """
 
 
 class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", tag_field="kind"):
-    """The cluster did not serve all keys within `limit_s`. At most `MAX_STORED_KEYS` of the unserved keys are stored.
-
-    `problem` says why the cluster was not healthy. `lasting` names the faults that were still active. Only stalls and
-    audits have a `time_ns`. `hint` is the part of the sentence that advises the tester, which a bug report leaves out.
-    """
+    """A liveness failure: the cluster did not become healthy, or did not serve its clients, in time."""
 
     sentence: str
+    """The explanation in words."""
     limit_s: float
+    """How long the cluster had to recover."""
     problem: str | None = None
+    """What was wrong with the cluster, if it was not healthy."""
     unserved: Sequence[Key] = ()
+    """The keys that the cluster did not serve. Only the first 100 keys are stored."""
     unserved_count: int = 0
+    """The number of all keys that the cluster did not serve."""
     lasting: Sequence[str] = ()
+    """The persistent faults that were still active."""
     time_ns: int | None = None
+    """The time of the failure on the history's clock. Only a stall and a failed audit have a time."""
     legacy_rule: str | None = None
+    """The rule that earlier releases gave the same violation."""
     legacy_shape: str | msgspec.UnsetType = msgspec.UNSET
+    """The crash point that earlier releases blamed, if that point came after the violation."""
     hint: str | msgspec.UnsetType = msgspec.UNSET
+    """The part of the reason that advises the tester, which a bug report leaves out. For an old file, splitbrain finds
+    the advice in the `reason`.
+    """
 
 
 class LogPosition(msgspec.Struct, frozen=True):
-    """A line of the file `log` in a node's directory. The first line has the number 1."""
+    """A line of a log in a node's directory."""
 
     node: str
+    """The node that wrote the log."""
     log: str
+    """The file name of the log."""
     number: Annotated[int, msgspec.Meta(ge=1, lt=10**10)]
+    """The number of the line, counted from 1."""
 
     def __str__(self) -> str:
         return f"{self.node}/{self.log}:{self.number}"
 
 
 class DescribedViolation(Identity, frozen=True, kw_only=True, tag="told", tag_field="kind"):
-    """A violation that is described by its reason: a node crash, a failed custom check, or a fatal `line` in a log."""
+    """A violation that only its reason describes: a node crashed, a custom check failed without a counterexample, or a
+    line of a log matched one of the adapter's `fatal_log_patterns`.
+    """
 
     time_ns: int | None = None
+    """The time of the failure on the history's clock, if that is known."""
     legacy_rule: str | None = None
+    """The rule that earlier releases gave the same violation."""
     legacy_shape: str | msgspec.UnsetType = msgspec.UNSET
+    """The crash point that earlier releases blamed, if that point came after the violation."""
     line: LogPosition | msgspec.UnsetType = msgspec.UNSET
+    """The line that matched a fatal pattern. For an old file, splitbrain reads the position from the `reason`."""
 
 
 AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | LivenessViolation | DescribedViolation
+"""A `violation` has the fields `rule` and `shape`, which are parts of the signature of the failure. Its field `kind`
+names its format.
+"""
 
 
 def broken_invariants(violations: Sequence[InvariantViolation], time_ns: int | None = None) -> BrokenInvariants:
@@ -112,11 +137,14 @@ class Period(NamedTuple):
 
 
 class CheckFailure(msgspec.Struct, frozen=True):
-    """A violation with its description. `detail` may span many lines, such as those of a counterexample."""
+    """A violation with its description."""
 
     reason: str
+    """A summary of the violation."""
     detail: str
+    """A longer description, which may have many lines, such as the table of a counterexample."""
     violation: AnyViolation
+    """The violation as data. Its field `kind` names its format."""
 
     @property
     def identity(self) -> Identity:
@@ -142,23 +170,28 @@ class CheckFailure(msgspec.Struct, frozen=True):
 
 
 class Check(msgspec.Struct, frozen=True):
-    """The outcome of one check.
-
-    `violation` is the first violation found, and `reason` and `detail` describe it. `others` has one violation for each
-    further signature. `is_complete` means that the run has no violation with any other signature. `legacy` identifies
-    the failure as earlier releases would have. `is_out_of_memory` means that the verdict is unknown because the checker
-    ran out of memory.
-    """
+    """The result of one check."""
 
     verdict: Verdict
+    """The verdict of this check."""
     reason: str
+    """Why the check has that verdict. For a failed check, it describes the first violation."""
     detail: str = ""
+    """A longer description, which may have many lines, such as the table of a counterexample."""
     violation: AnyViolation | None = None
+    """The first violation that the check found. Its field `kind` names its format. Since 0.3.0, an unknown check can
+    have a violation too, if an uncertain excuse covers it.
+    """
     isolation: Isolation | msgspec.UnsetType = msgspec.UNSET
+    """For a history of transactions, the isolation levels that the history satisfies."""
     others: Sequence[CheckFailure] = ()
+    """One violation for each further signature that the check found."""
     is_complete: bool = True
+    """False if the run may have further kinds of violation that the check has not listed."""
     legacy: Identity | None = None
+    """The failure as earlier releases would have identified it, so that their baselines still match."""
     is_out_of_memory: bool = False
+    """Whether the verdict is unknown because the checker ran out of memory."""
 
     @property
     def identity(self) -> Identity | None:

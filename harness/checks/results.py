@@ -40,95 +40,147 @@ from splitbrain.harness.systems.program import Program
 
 
 class EarlierCluster(msgspec.Struct, frozen=True):
-    """The record of a cluster that passed before the run's last one. Its times count from its own start."""
+    """A cluster that passed its checks before the run's last cluster was started. Times count from its own start."""
 
     operations: Mapping[str, int]
+    """The number of client operations, as for the last cluster."""
     faults: Sequence[FaultRow]
+    """Every fault that was injected into this cluster."""
     exits: Sequence[ExitRow]
+    """Every exit of a node that no fault explains."""
     downtime: Sequence[Downtime]
+    """The periods in which nodes were down."""
     excuses: Sequence[Excuse]
+    """The periods in which a failure was not held against the system."""
 
 
 class Results(msgspec.Struct, frozen=True):
-    """The content of `results.json`.
-
-    - `deciding_check` names the check that gave the `reason` and `is_out_of_memory`.
-    - `names_dirty_reads` is false in the results of earlier releases, which gave these the signature of a loss.
-    - `lists_wrong_clocks` is false in the results of earlier releases, whose `excuses` lack the clock faults.
-    - `digest` is equal for two simulated runs that behaved identically, and None on real nodes.
-    - `lines` has the line count of each checked file, so that a truncated copy is detected.
-    - `began_ns` is the time in the history to which scheduled faults and operations are relative.
-    - `exits` lists the exits of nodes that no fault explains.
-    - `rounds` are the rounds of a scenario.
-    - `ended_early` is the time in the history, in seconds, at which `--fail-fast` saw a violation.
-    - `versions` has the versions of Python and of the libraries of a simulated program.
-    - `is_repeatable` says whether a second run of a failed simulated program had the same digest.
-    - `layers` lists the layers that the faults need and the environment has, even if this machine lacks them.
-    - `points` are the crash points of a run with the disk layer, and `last_point` is the last hit before a failure.
-    - `profile` is the profile of `explore` that the run really had.
-    - `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
-    - `images` has the id of the image of each Compose service, or of each image that the adapter names.
-    - `requests` says what was asked and what happened.
-    - `requests`, `skipped`, `warnings`, `omissions` and `untried` are derived from the run's gaps (`harness.gaps`).
-    - `downtime` and `excuses` come from `cluster.ledger`, and `variables` from `stored_runs.occurrences`.
-    - `settings` are the settings of the system that were given or drawn.
-    - `audit` says what clients looked at after the last fault.
-    - `earlier_clusters` are the other clusters of a run that crashes first starts.
-    - `omissions` has advice for each of the `exercised.OMISSIONS` that applies.
-    - `preloaded` counts the keys that were written before the first fault.
-    - `warning_details` has each kind of warning with its parts, where `warnings` has one text for each topic.
-    - `untried` says what an invalid run has not checked because of its failures.
-    - `conditions` has each action under each condition, if the run sweeps them.
-    """
+    """The results of a run. `splitbrain run --json` prints the same object."""
 
     verdict: Verdict
+    """The worst verdict of all checks. `invalid` is worse than `unknown`, which is worse than `valid`."""
     reason: str
+    """The reason that the deciding check gave for its verdict."""
     checks: Mapping[str, Check]
+    """The result of each check, by the name of the check."""
     operations: Mapping[str, int]
+    """The number of client operations: their `total`, and how many ended as `ok`, `fail` and `info`. An operation that
+    never ended counts as `info`.
+    """
     faults: Sequence[FaultRow]
+    """Every fault with its evidence, in the order in which the faults began."""
     skipped: Mapping[str, str]
+    """Each fault or profile that was not possible, with the reason."""
     leader_changes: int | None
+    """The number of elections that were won, including the first election. None if the system does not log
+    elections.
+    """
     seed: int
+    """The seed of the run's random choices."""
     version: str
+    """The version of splitbrain."""
     command: str
+    """The command that repeats the run."""
     digest: str | None = None
+    """A hash that is equal for two runs in `sim` or `vm` in which everything happened identically. None in other
+    environments.
+    """
     origin: Origin | None = None
+    """The readings of the machine's clocks at time 0 of the history."""
     system_version: str = ""
+    """The version of the system under test. It is empty for the built-in Raft."""
     programs: Mapping[str, Program] = {}
+    """For a built-in database, the program that each node ran."""
     lines: Mapping[str, int] = {}
+    """The number of lines in each file that was checked, so that a truncated copy of the run is detected."""
     tested: str = ""
+    """A description of the system under test, such as `the built-in Raft with bug Q1`."""
     errors: Sequence[ErrorShare] = ()
+    """The three most frequent errors of clients, and one entry for all other errors."""
     began_ns: int | None = None
+    """When the schedule of faults and operations began, on the history's clock. The times in that schedule count from
+    this moment.
+    """
     spellings: Spellings = Spellings()
+    """Equivalent ways to write the run's options, by which a baseline matches the run."""
     is_out_of_memory: bool = False
+    """Whether the verdict is unknown because the deciding check ran out of memory."""
     exits: Sequence[ExitRow] = ()
+    """Every exit of a node that no fault explains."""
     layers: Sequence[str] = ()
+    """The layers, such as `disk` and `clock`, that the faults need and that the environment offers. A layer is listed
+    even if this machine could not provide it.
+    """
     rounds: Sequence[Round] | UnsetType = UNSET
+    """The rounds of a scenario, or the episodes of `--nemesis explore`."""
     ended_early: float | UnsetType = UNSET
+    """When `--fail-fast` saw a violation and stopped the run, in seconds since the start of the history."""
     versions: Mapping[str, str] | UnsetType = UNSET
+    """For a simulated program, the versions of Python and of the libraries that the program imported. For a run in
+    `vm`, the hash of the guest's `image` and the version of `QEMU`.
+    """
     is_repeatable: bool | UnsetType = UNSET
+    """Only for a simulated program whose run failed: whether a second run had the same digest."""
     points: Sequence[PointRow] | UnsetType = UNSET
+    """The crash points that nodes came to. Only a run with the disk layer or the link layer has this field."""
     profile: str | UnsetType = UNSET
+    """With `--nemesis explore`, the profile that the run really had."""
     failovers: int | UnsetType = UNSET
+    """How often another node was seen to take over as the leader. Only a system with `has_leader` has this field."""
     expects_failover: bool = False
+    """Whether the system and its number of nodes allow another node to take over as the leader."""
     warnings: Mapping[str, str] = {}
+    """What the run did not exercise or could not confirm, as one text for each topic. The topics are listed under
+    "Warnings".
+    """
     images: Mapping[str, str] | UnsetType = UNSET
+    """The id of the image of each Compose service, or of each image that the adapter names."""
     requests: Sequence[Request] = ()
+    """What the run was asked to test, and whether that happened."""
     downtime: Sequence[Downtime] = ()
+    """The periods in which nodes were down."""
     excuses: Sequence[Excuse] = ()
+    """The periods in which a failure was not held against the system."""
     settings: Mapping[str, str] | UnsetType = UNSET
+    """The settings of the system that were given with `--tuning`, or that were chosen at random for this run."""
     variables: Sequence[Occurrence] | UnsetType = UNSET
+    """The places in the run's raw files that have secrets, so that later reports can hide the secrets. The secrets
+    themselves are not stored here. A run that ends without results has this list in `secret-places.json`.
+    """
     deciding_check: str | UnsetType = UNSET
+    """The name of the check that gave the `reason`. If an old file lacks this field, splitbrain finds the check by
+    comparing the reasons.
+    """
     last_point: str | UnsetType = UNSET
+    """In an invalid run, the last crash point that a fault hit before the violation, in the same round. The field is
+    absent if there is no such point. For an old file, splitbrain reads the point from the `reason`.
+    """
     audit: Audit | UnsetType = UNSET
+    """What clients read and wrote after the last fault."""
     earlier_clusters: Sequence[EarlierCluster] | UnsetType = UNSET
+    """In a run that crashes first starts, each cluster before the last. The fields `warnings`, `requests`, `points` and
+    `failovers` cover all clusters of such a run.
+    """
     omissions: Mapping[str, str] | UnsetType = UNSET
+    """What the run did not test, with advice on how to test it. The keys are `deletes`, `sizes` (large values) and
+    `actions`. A campaign warns if all of its runs have the same key.
+    """
     preloaded: int | UnsetType = UNSET
+    """How many keys were written before the first fault."""
     names_dirty_reads: bool = False
+    """Always true. In a file without this field, the signatures `lost write` and `lost element` also cover a `dirty
+    read`.
+    """
     untried: Sequence[str] | UnsetType = UNSET
+    """In an invalid run, what the run could not check because of its failures."""
     warning_details: Sequence[WarningRow] = ()
+    """One entry for each kind of warning, with its name, its message and its advice."""
     lists_wrong_clocks: bool = False
+    """Always true. In a file without this field, `excuses` lacks the clock faults, so splitbrain tells from the names
+    of the faults whether a wrong clock can have made a delete lose to an earlier write.
+    """
     conditions: Sequence[PairRow] | UnsetType = UNSET
+    """In a run of the profile `points-actions`, each action under each condition."""
 
     @property
     def failed_checks(self) -> dict[str, Check]:

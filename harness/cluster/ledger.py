@@ -2,6 +2,8 @@
 
 Faults write it, and checks and workloads read it. So neither needs to know any fault. It is stored in `results.json`,
 where times are in seconds since the start of the run.
+
+The code calls an excuse that is not certain a *doubt*.
 """
 
 from __future__ import annotations
@@ -23,21 +25,28 @@ from splitbrain.harness.gaps import Effect, Gap
 EXITS: Final = "exits"
 LOGS: Final = "log-patterns"
 RECOVERY: Final = "recovery"
-"""The checks from which a fault can excuse a node. Nothing excuses a wrong answer."""
+"""The checks from which a fault can excuse a node."""
 
 HISTORY_CHECK: Final = "linearizable"
-"""The check of the answers. It does not excuse a wrong answer either, but wrong clocks can make more answers right."""
+"""The check of the answers. Only a wrong clock can excuse an answer, but a doubt can make this check unknown."""
 
 NEMESIS_CHECK: Final = "nemesis"
 
 # The causes of downtime.
 KILLED: Final = "killed"
+"""A fault killed the node."""
 SHUT_DOWN: Final = "shut down"
+"""A fault shut the node down."""
 PAUSED: Final = "paused"
+"""A fault paused the node."""
 UPGRADED: Final = "upgraded"
+"""The node was stopped to start its new version."""
 REMOVED: Final = "removed"
+"""The node's member was removed or destroyed."""
 DISK_ERROR: Final = "disk error"
+"""The node was restarted after I/O errors, as an operator would do."""
 EXITED: Final = "exited"
+"""The node had exited by itself, and was started again. Both `begin` and `end` are the time of that start."""
 
 DATA_REPLACED: Final = "its data is replaced"
 RUN_ENDS: Final = "the run ends"
@@ -59,13 +68,23 @@ _MAX_BOOT_S = 5.0
 
 
 class Downtime(msgspec.Struct):
-    """A period in which no process of the node ran or, with a `role`, none of that role."""
+    """A period in which a node, or one of its processes, did not run. Times are in seconds since the start of the run.
+
+    An update that succeeds while all nodes are down did not reach the nodes, and makes the verdict unknown. At the end
+    of a run, the downtime is compared with the starts and stops that the nodes' supervisors have counted. If splitbrain
+    has caused a start or a stop that the downtime lacks, the run is inconclusive.
+    """
 
     node: Node
+    """The node that was down."""
     cause: str
+    """Why the node was down, as listed under "Causes of downtime"."""
     begin: float
+    """When the period began."""
     end: float = math.inf
+    """When the period ended."""
     role: str | UnsetType = UNSET
+    """The role that was down, if only one of the node's processes was down."""
 
     @property
     def has_restart(self) -> bool:
@@ -74,36 +93,110 @@ class Downtime(msgspec.Struct):
 
 
 class ClockError(msgspec.Struct, frozen=True):
-    """How wrong a clock is: by how many seconds it is ahead at first, and how fast it runs. None is any offset."""
+    """How wrong a node's clock was."""
 
     offset: float | None
+    """By how many seconds the clock was ahead at first. None if that is unknown."""
     rate: float = 1.0
+    """How fast the clock ran, where 1 is the correct speed."""
 
 
 class Excuse(msgspec.Struct, kw_only=True):
-    """A period in which a failure of the `checks` is not held against the node or, without one, against the cluster.
+    """A period in which a failure of certain checks is not held against the system.
 
-    - `until`: the event that ends the period. It lasts at most as long as the run.
-    - `is_certain`: whether a correct system may fail so. Otherwise this is a *doubt*, and the failure is unknown.
-    - `output`: the range of bytes that the node printed meanwhile, without an end if that is the end of the log.
-    - `used_by`: the checks that would have failed without the excuse.
-    - `signals`: if given, the only crash signals that it covers. A panic counts as SIGABRT.
-    - `untested`: if the doubt comes from a gap, the check that this gap makes unknown.
-    - `clock`: the error of the node's clock, if that is the reason. Only what such an error explains is excused.
+    If an excuse `is_certain`, a correct system may fail in this way, so the check can still be valid. Such an excuse
+    never covers a wrong answer, except that a clock fault excuses some answers about leases and deletes.
+
+    If an excuse is not certain, splitbrain cannot tell whether the system is to blame, so the failure makes the check
+    unknown. That can also happen to a wrong answer. Most uncertain excuses are about the whole cluster. Examples are
+    the failure of a layer or of a helper service, a kill from outside, and a file that the virtual machine lacks. If an
+    uncertain excuse lasts until `the run ends`, the unknown check keeps its `violation`.
+
+    The following events cause an excuse:
+
+    - `disk:fail`, `disk:fail-lose`, `disk:full`, `disk:corrupt`
+      - excused checks: `exits`, `log-patterns`
+      - until: the disk is repaired
+    - a node writes to its disk after it has read data that `disk:corrupt` changed
+      - excused checks: `exits`, `log-patterns` and `recovery` become unknown instead of invalid
+      - until: the node's data is replaced
+    - `memory`
+      - excused checks: `exits`
+      - until: the memory is released; a node that has exited is then started
+    - a partition cuts the node off from a helper that the node declares as a dependency, or from an adapter's helper
+      - excused checks: `exits`; the only crash signal that is excused is SIGABRT
+      - until: 2 s after the partition; a node that has exited is then started
+    - a partition cuts the node off from a helper that the node merely connects to
+      - excused checks: `exits` becomes unknown instead of invalid; no crash is excused
+      - until: 2 s after the partition; a node that has exited is then started
+    - `pause` or `packets` at a helper
+      - excused checks: as for a partition
+      - until: 2 s after the fault
+    - `link`, or `kill` of a helper
+      - excused checks: as for a partition
+      - until: 2 s after the fault; or, if that is later, until the node has served a client, within the recovery
+        timeout
+    - a node exits while a Compose project starts, and its `restart` policy starts it again
+      - excused checks: `exits`; the only crash that is excused is a panic about a failed connection
+      - until: the node is started again
+    - a custom fault with `may_crash`
+      - excused checks: `exits`, `log-patterns`
+      - until: the fault ends
+    - `clock`
+      - excused checks: `linearizable`, but only for a delete or an early end of a lease that the error of the clock
+        explains
+      - until: the clock is corrected; or the node's next start, if the node may have kept the error
+    - a custom fault with `may_skew_clocks`
+      - excused checks: `linearizable`, but only for leases, and for deletes under eventual consistency
+      - until: the run ends
+    - a fault that can have reached an action
+      - excused checks: `nemesis`, for the failure of that action
+      - until: the action returns
+    - a round under eventual consistency
+      - excused checks: a custom check that passes when it is repeated
+      - until: `convergence_s` is over
+    - splitbrain asks the cluster to remove the node's member
+      - excused checks: `exits`, `log-patterns`; the only crash signal that is excused is SIGABRT
+      - until: the member is removed, or the removal is called off
+    - `damage`
+      - excused checks: `exits`, `log-patterns`, `recovery`
+      - until: a new member or `wipe` replaces the data
+    - `wipe`
+      - excused checks: `exits`, `log-patterns`; also `recovery`, unless the adapter says that the system tolerates
+        `wipe`
+      - until: the node has caught up; without `status`, until the node has answered a client
+
+    Each entry of `excuses` has these fields:
     """
 
     node: Node | None
+    """The node that is excused. None if the excuse is about the whole cluster."""
     checks: tuple[str, ...]
+    """The checks whose failure is excused."""
     reason: str
+    """Why a failure is excused."""
     until: str
+    """The event that ends the period."""
     begin: float
+    """When the period began, in seconds since the start of the run."""
     end: float = math.inf
+    """When the period ended. It may be None if the period lasts until the run ends."""
     is_certain: bool = True
+    """True if a correct system may fail in this way. If it is false, a failure makes the check unknown."""
     output: tuple[int, int | None] = (0, None)
+    """The range of bytes that the node printed during the period. The second number is None if the range reaches the
+    end of the log.
+    """
     used_by: tuple[str, ...] = ()
+    """The checks that would have failed without the excuse. The summary and the report show the excuses that were
+    used.
+    """
     signals: tuple[str, ...] | UnsetType = UNSET
+    """If present, the only crash signals that are excused. SIGABRT also stands for a panic or an uncaught exception."""
     untested: tuple[str, ...] | UnsetType = UNSET
+    """The checks that are unknown even if they have found nothing."""
     clock: ClockError | UnsetType = UNSET
+    """The error of the node's clock, if that is the reason. Only a failure that such an error explains is excused."""
 
     def overlaps(self, earliest_ns: int, latest_ns: int) -> bool:
         return self.begin <= latest_ns / 1e9 and earliest_ns / 1e9 <= self.end

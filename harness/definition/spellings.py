@@ -6,15 +6,15 @@ import msgspec
 
 
 class Spellings(msgspec.Struct, frozen=True):
-    """Option values that are equivalent to those of a run.
+    """Values of options that are equivalent to the values that a run was given.
 
-    Finding them requires importing the user's code. A gate never imports code that a record refers to, so the run
-    records them. Runs of earlier releases have none.
-
-    `systems` and `workloads` are the names of the classes that ran, where None stands for the system's default
-    workload. `default_tuning` lists the settings, such as `sync=yes`, that equal the system's defaults.
+    Finding these values requires importing the user's code. A gate never imports code that a stored file names, so the
+    run records them.
     """
 
     systems: tuple[str, ...] = ()
+    """The names of the adapter that ran."""
     workloads: tuple[str | None, ...] = ()
+    """The names of the workload that ran. None stands for the system's default workload."""
     default_tuning: tuple[str, ...] = ()
+    """The settings, such as `sync=yes`, that equal the system's defaults."""

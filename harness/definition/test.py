@@ -86,60 +86,69 @@ TIMEOUT_FIELDS = {name: f"{name}_s" for name in Timeouts._fields} | {"recovery_t
 
 
 class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The definition of a test. Times are in seconds, and `rate` is in operations per second over all workers.
+    """The definition of a test: everything that is needed to run the test and to repeat it.
 
-    `nemesis` lists the faults and their intervals. If there is a `schedule`, faults follow it instead. A `scenario`
-    does the same, and is repeated in rounds until the time limit. If there are `operations`, clients perform these
-    instead of random ones. `writers` is the minimum number of clients that write to each object. It is 0 in older
-    tests, which must replay unchanged (`workloads.base.Pace`).
-
-    The timeouts are those that apply, whether they came from the adapter or from an option. `overridden_timeouts` names
-    the options that differed from the adapter. An unset field is not stored, so that earlier releases can still replay
-    a test that does not need it. An unset timeout has its default; that of `startup_timeout_s` is `recovery_limit_s`.
-
-    `optional_faults` are those of the default list that need a layer. They are skipped if they are not in `nemesis`,
-    or not possible.
-
-    `consistency` is set if the adapter promises less than usual, such as eventual consistency, and the workload can
-    check that. `client_reports_leader` is set if a client process offers `status`, and the adapter has no say on
-    leaders. `lease_margin_s` is set if the adapter declares it; the length of leases is recorded in the history.
-
-    If there is a `variation`, then the test includes what was drawn for its seed (`definition.variation`).
-    `explore` is the request of `--nemesis explore`. The main phase ends early after `max_operations`.
-
-    `behaviour_revision` is the stored number that selects the `behaviour` of the harness (`definition.revisions`).
+    A field that a test does not need is not stored, so that earlier releases can still replay the test. The timeouts
+    are those that applied, whether they came from the adapter or from an option. An absent timeout has its default, and
+    the default of `startup_timeout_s` is `recovery_limit_s`. `system` may be a Compose file, or several files that are
+    joined by `:`. If the test has a preset or a profile, its fields include what was chosen for the seed.
     """
 
     __test__ = False  # or pytest would collect it
 
     environment: Word
+    """Where the nodes run, such as `sim` or `docker`."""
     nodes: tuple[Word, ...]
+    """The names of the nodes."""
     workload: CodeName
+    """The name of the workload, or of its class."""
     nemesis: tuple[NemesisSpec, ...]
+    """The faults and their intervals. A type of fault may be listed several times."""
     schedule: Schedule | None = None
+    """If there is a schedule, the faults follow it instead of `nemesis`."""
     operations: Operations | None = None
+    """If there is such a list, clients perform these operations instead of random operations."""
     time_limit_s: float
+    """For how long clients perform operations while faults are injected."""
     rate: float
+    """The number of operations per second, over all clients."""
     concurrency: int
+    """The number of clients."""
     seed: int
+    """The seed of all random choices."""
     declare(vars(), dict.fromkeys(TIMEOUT_FIELDS.values(), (float | UnsetType, UNSET)))
     # Every release knows these two timeouts, so they are never unset.
     operation_timeout_s: float = DEFAULT_TIMEOUTS.operation_timeout
     recovery_limit_s: float = DEFAULT_TIMEOUTS.recovery_timeout
     overridden_timeouts: tuple[Word, ...] | UnsetType = UNSET
+    """The names of the options that gave a timeout another value than the adapter did."""
     declare(vars(), {name: (OPTIONS[name].kind | UnsetType, UNSET) for name in sorted(OPTIONAL_SETTINGS)})
     scenario: Scenario | UnsetType = UNSET
+    """The steps of a scenario. The faults follow these steps instead of `nemesis`, in rounds until the time limit."""
     optional_faults: tuple[Word, ...] | UnsetType = UNSET
+    """The default faults that need the disk layer or the clock layer. Such a fault is skipped if it is not in
+    `nemesis`, or if it is not possible.
+    """
     variation: Variation | UnsetType = msgspec.field(default=UNSET, name="swarm")
+    """The preset or the profile of the seed, and the values that you gave before it was applied."""
     explore: Exploration | UnsetType = UNSET
+    """What `--nemesis explore` asked for."""
     max_operations: Count | UnsetType = UNSET
+    """The number of operations after which the run goes on to its final reads, even before the time limit."""
     consistency: WeakConsistency | UnsetType = UNSET
+    """What the adapter promises, if that is less than usual and the workload can check it."""
     lease_margin_s: Seconds | UnsetType = UNSET
+    """The adapter's `lease_margin_s`, if it declares that. The history records the length of each lease."""
     client_reports_leader: bool | UnsetType = UNSET
+    """True if a client process offers `status`, and the adapter does not say whether the system has a leader."""
     behaviour_revision: Revision | UnsetType = msgspec.field(default=UNSET, name="revision")
+    """The revision of splitbrain's behaviour. It is absent for revision 1."""
     check_limit_s: float = 120.0
+    """How long the check of the history may take."""
     writers: int = 0
+    """The minimum number of clients that write to each object. It is 0 in old tests, which must replay unchanged."""
     version: str = VERSION
+    """The version of splitbrain."""
 
     @property
     def name(self) -> str:

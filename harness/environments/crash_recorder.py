@@ -23,36 +23,48 @@ NO_DATA_WANTED = "the test has --drop-data, or its adapter turns off `keep_data`
 
 
 class FileOperation(msgspec.Struct, frozen=True):
-    """A change of the disk. `outcome` is `durable`, `lost`, `torn`, or `failed` if the call returned an error."""
+    """A call with which a node changed its disk."""
 
     time: float
+    """When the node made the call, in seconds on the history's clock."""
     call: str
+    """The name of the call, such as `write`."""
     path: str
+    """The file or directory that the call changed."""
     detail: str
+    """Further arguments of the call, formatted for people."""
     outcome: str
+    """`durable` if the saved data reflects the call, `lost` or `torn` if a power failure undid all or part of it, and
+    `failed` if the call returned an error.
+    """
 
     def __str__(self) -> str:
         return f"{self.call} {self.path}" + (f", {self.detail}" if self.detail else "")
 
 
 class Crash(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of `crash-NUMBER.json`. Times are in seconds on the history's clock.
-
-    The node's process was started at `began`, and had ended by `time`; `has_exited` means by itself. `operations` is
-    None without the disk layer. `no_data` says why there is no `crash-NUMBER.tar.gz`, unless there is one. `left_out`
-    counts the node's other crashes before the failure that were not kept.
-    """
+    """A node's disk at a crash. Times are in seconds on the history's clock."""
 
     node: str
+    """The node that crashed."""
     number: Count
+    """The number of the crash at this node, counted from 1. It is the N in the file's name."""
     began: float
+    """When the node's process was started."""
     time: float
+    """A time by which the process had ended."""
     has_exited: bool = False
+    """True if the process exited by itself."""
     is_upgraded: bool = False
+    """True if the node started its new version after this crash."""
     operations: Sequence[FileOperation] | None = None
+    """The node's last file operations. None without the disk layer."""
     earlier_operations: Count = 0
+    """How many earlier file operations are not listed."""
     no_data: str | None = None
+    """Why there is no `crash-N.tar.gz`. None if that archive was saved."""
     left_out: Count = 0
+    """How many other crashes of this node before the failure were not kept."""
     addresses: Mapping[str, str] = {}
     """The address of each node of the cluster, which the data may refer to."""
 

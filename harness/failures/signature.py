@@ -56,21 +56,30 @@ def reword_signature(text: str) -> str:
 
 
 class Signature(msgspec.Struct, frozen=True, order=True):
-    """The check that failed, the rule that was violated, and the shape of the counterexample."""
+    """The name of a kind of failure. It has no keys, values or times, so that two runs with the same bug can share
+    it.
+    """
 
     checker: str
+    """The check that failed, such as `linearizable`."""
     rule: str
+    """The rule that was violated, such as `stale read`."""
     shape: str = ""
+    """The signature's detail, which is printed in parentheses, such as an operation or a crash point. It may be
+    empty.
+    """
 
     def __str__(self) -> str:
         return f"{self.checker}: {reword_signature(self.rule)}" + (f" ({self.shape})" if self.shape else "")
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """The part of a violation that goes into its signature: the rule and, optionally, the shape."""
+    """The part of a violation that goes into the signature of the failure."""
 
     rule: str
+    """The rule that was violated, such as `stale read`."""
     shape: str = ""
+    """The signature's detail, such as an operation or a crash point. It may be empty."""
 
 
 class StoredFailure(Protocol):

@@ -33,17 +33,22 @@ Second = Annotated[float, Meta(ge=-1e9, le=1e9)]
 
 
 class Effect(Struct, frozen=True):
-    """The effect of a fault: leaders and terms before and after it, and the outcomes of concurrent operations.
-
-    `slow` counts the `ok` operations that took much longer than usual. A fault that never ended has no counts.
-    """
+    """What happened to the leader and to the clients during a fault. A fault that never ended has no counts."""
 
     leaders: tuple[tuple[Node, ...], ...] = ()
+    """The nodes that claimed to lead just before the fault, and then the nodes that claimed to lead just before its
+    end.
+    """
     terms: tuple[int, ...] = ()
+    """The term at the same two moments."""
     ok: int | UnsetType = UNSET
+    """How many client operations overlapped the fault and succeeded."""
     fail: int | UnsetType = UNSET
+    """How many client operations overlapped the fault and certainly had no effect."""
     info: int | UnsetType = UNSET
+    """How many client operations overlapped the fault and have an unknown effect."""
     slow: int | UnsetType = UNSET
+    """How many of the successful operations took more than twice the run's median latency."""
 
     @property
     def counts(self) -> dict[str, int]:
@@ -53,31 +58,78 @@ class Effect(Struct, frozen=True):
 
 
 class FaultRow(Struct, frozen=True, kw_only=True):
-    """One fault of a run. Times are in seconds since the start of the run.
-
-    `asked` is the request in `--nemesis` syntax, and `resolved` describes the injection. `trouble` is the error if the
-    fault could not be applied. `lost` describes any part that ended before it was undone. A fault is `unanswered` if no
-    client got a reply during it, or shortly before or after: the cluster was already down, so the fault does not count.
-    `point` is the crash point at which a node was held when the fault was injected. A fault `is_closing` if it only
-    served to look at every copy at the end of the run. Such a fault does not count either. Neither does a call
-    with which the audit tries a custom fault again, which is closing and `is_repeat`.
-    """
+    """One fault of a run. Times are in seconds since the start of the run."""
 
     fault: str
+    """The name of the fault, such as `kill`."""
     asked: str
+    """The fault as it was asked for, in the syntax of `--nemesis`."""
     resolved: str
+    """What was really injected, once the target had been resolved to nodes."""
     nodes: tuple[Node, ...] = ()
+    """The nodes that the fault was aimed at."""
     begin: Second
+    """When the fault was applied."""
     end: Second | None = None
+    """When the fault was healed. None if it never ended."""
     evidence: Evidence | None = None
+    """The measurements that show that the fault took effect, as listed under "Evidence". None if there is no evidence.
+
+    Each key of a fault's `evidence` names a measurement, and most measurements have one value for each node.
+    `splitbrain nemesis` says what counts as evidence for each fault.
+
+    - `unseen`: The nodes for which there is no evidence. A fault with this key does not count as tested.
+    - `probes`: For a partition, how many of the cut links carried test packets before the fault (`heard_before`) and
+      during the fault (`heard`).
+    - `packets_dropped`: The packets that were dropped. The fault `packets` has similar keys for its other effects, such
+      as `packets_delayed`.
+    - `killed`, `stopped`, `started`: The processes that were killed, that were paused or shut down, and that were
+      started.
+    - `still_served_by`: The processes that the fault missed, and that still listen on the port of their node.
+    - `killed_after_s`: After how many seconds a node was killed because it had not shut down.
+    - `writes`: The writes that were at stake in a power failure.
+    - `lost`: What a power failure lost: the total `bytes`, the lost bytes of each of the `files`, and the `names` of
+      the directory operations that were undone. `more_files` and `more_names` count the entries that are not listed.
+      Since 0.3.0, `never_synced` lists the files of which nothing had been durable.
+    - `corrupted`: The `file` and the `offset` of a flipped bit.
+    - `writes_after_misread`: How often a node wrote to its disk after it had read corrupted data.
+    - `off_ms`, `rate`: The measured error of a clock in milliseconds, and the measured speed of the clock.
+    - `read`, `reads`: The time that a node last read from the clock layer, and how often the node has read its `wall`
+      clock and its `monotonic` clock.
+    - `wiped`, `damaged`: What was deleted or damaged in a node's data.
+    - `afterwards`, `replaced`: Whether a node answered after its data was wiped or damaged, or else the new member that
+      replaced it.
+    - `removed`, `added`: The members that a membership change removed and added.
+    - `helper_packets_dropped`: The packets between a node and a helper that were dropped.
+    - `helper_killed`, `helper_stopped`: The helper that was killed or paused.
+    - `request`, `withheld_reply`: The request to a helper that the fault `link` hit, and the reply that it withheld.
+    - `returned`: What the `start` of a custom fault returned.
+    - `skipped`: Why a node skipped a custom fault.
+    - `calls`: How many calls of a custom fault `worked`, were `skipped` and `failed`, with the `last_error`.
+    - `interrupted`: The error of an action that failed while another fault was active.
+    """
     believed_ms: float | None = None
+    """The time from the injection until there was evidence."""
     effect: Effect = Effect()
+    """What happened to the leader and to the clients during the fault."""
     trouble: str | None = None
+    """The error, if the fault could not be applied."""
     lost: str | None = None
+    """A description of any part of the fault that ended before splitbrain healed it."""
     unanswered: bool = False
+    """True if no client got a reply during the fault, or shortly before or after it. The cluster was down anyway, so
+    the fault does not count as tested.
+    """
     point: Point | UnsetType = UNSET
+    """The crash point at which a node was waiting when the fault was injected."""
     is_closing: bool | UnsetType = UNSET
+    """Present if the fault only served to read every node's copy at the end of the run. Such a fault does not count as
+    tested.
+    """
     is_repeat: bool | UnsetType = UNSET
+    """Present if the audit called a custom fault again, because its last call had failed. Such a fault also has
+    `is_closing`.
+    """
 
     @property
     def reads_copies(self) -> bool:

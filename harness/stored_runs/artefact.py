@@ -48,25 +48,30 @@ class _Header(msgspec.Struct, frozen=True):
 
 
 class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The part of a run that is needed to reproduce it.
-
-    `schedule` lists the injected faults, both as requested and as resolved. In the simulator, the definition with its
-    seed is enough to repeat the run. `failure` is the signature of the violation, if any. `digest` is None unless the
-    seed decides the run. That of a program depends on the `versions`, such as those of Python and of the libraries.
-    `scenario` repeats the last rounds, if their steps were drawn or wait for crash points. `names_dirty_reads` is that
-    of the results. It is set only if `failure` is a loss, because earlier releases refuse fields that they do not know.
-    """
+    """The part of a run that is needed to reproduce it."""
 
     format: Integer
+    """The number of the file's format."""
     version: Version
+    """The version of splitbrain."""
     seed: Integer
+    """The seed of the run."""
     failure: Signature | None
+    """The signature of the violation, if the run had a violation."""
     digest: str | None
+    """The digest of the run. None unless the seed decides everything that happens in the run."""
     definition: Test
+    """The test. In the simulator, the test with its seed is enough to repeat the run."""
     schedule: Schedule
+    """The faults that were injected, both as they were asked for and as they were resolved to nodes."""
     versions: Mapping[str, str] | msgspec.UnsetType = msgspec.UNSET
+    """The versions on which the digest of a program depends, such as the versions of Python and of the libraries."""
     scenario: Scenario | msgspec.UnsetType = msgspec.UNSET
+    """The steps that repeat the last rounds, if their steps were chosen at random or wait for crash points."""
     names_dirty_reads: bool | msgspec.UnsetType = msgspec.UNSET
+    """True if the release could tell a dirty read from a lost write or element. The field is stored only if `failure`
+    is such a loss, because earlier releases refuse fields that they do not know.
+    """
 
     @property
     def has_old_name(self) -> bool:

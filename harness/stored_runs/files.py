@@ -24,17 +24,26 @@ Seed = Annotated[int, msgspec.Meta(ge=-MAX_SEED, le=MAX_SEED)]
 
 
 class Assignment(msgspec.Struct, frozen=True, kw_only=True):
-    """The job and the attempt that a run's directory was created for. `names_faults` is copied from its plan."""
+    """The run of a campaign that a directory was created for."""
 
     campaign: NameOrNone
+    """The name of the campaign's directory."""
     job: NameOrNone
+    """The number of the cell and the seed, such as `003-17`."""
     cell: Cell
+    """The options of the run."""
     seed: Seed
+    """The seed of the run."""
     attempt: Count
+    """The number of the attempt at this run, counted from 1."""
     began: Timestamp
+    """When the attempt began, in seconds since 1970."""
     version: str = VERSION
+    """The version of splitbrain."""
     names_faults: bool = False
+    """Whether the plan gave `nemesis`."""
     turn: Turn | None = None
+    """Set if the run belongs to the beginning of the campaign, which has one run of each profile."""
 
     def to_options(self) -> dict[str, Any]:
         """Return the options of `splitbrain run` for this run, except its seed."""

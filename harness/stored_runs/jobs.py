@@ -28,7 +28,7 @@ from splitbrain.harness.safety.untrusted import Integer, Seconds, Word
 
 
 class Cell(Settings, frozen=True, kw_only=True, order=True):
-    """One combination of a plan's axes. None leaves an option at the default of `splitbrain run`."""
+    """One combination of the values of a plan's axes. None leaves an option at the default of `splitbrain run`."""
 
     env: str
     nodes: Integer | None = None
@@ -38,9 +38,10 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     rate: float | Literal["mixed"] | None = None
     interval: float | None = None
     time_limit: float | None = None
+    """The option `--time-limit`. It is None on real nodes if the plan explores without a time limit."""
     declare(vars(), {name: options.DERIVED_FIELDS[name] for name in (*Timeouts._fields, *sorted(OPTIONAL_SETTINGS))})
     revision: Integer | UnsetType = UNSET
-    """Unset instead of None, so that a cell without a revision is stored as earlier releases stored it."""
+    """The option `--revision`. It is absent unless the plan names a revision, as it was in earlier releases."""
     if TYPE_CHECKING:  # some of the declared fields
         client: str | None = None
         preload: int | None = None
@@ -82,27 +83,29 @@ class Job(msgspec.Struct, frozen=True):
 
 
 class Rotation(msgspec.Struct, frozen=True):
-    """The profiles that a cell should have had: those that are `planned` in its shard, and those that no seed has.
-
-    `actions` are the operators' actions that are possible in the cell.
-    """
+    """The profiles that a cell should have had."""
 
     planned: tuple[Word, ...]
+    """The profiles that have a run in this shard."""
     unseeded: tuple[Word, ...] = ()
+    """The profiles that none of the campaign's seeds selects."""
     actions: tuple[Word, ...] = ()
+    """The actions that are possible in the cell."""
 
 
 class Turn(msgspec.Struct, frozen=True):
-    """A run's part in the first rotation of its campaign (`campaign.rotation`).
-
-    If the run `is_shortened`, it gets `time_limit_s` as an option, although its cell has no time limit. `profile` and
-    `rotation` are None in a cell that does not explore.
+    """The part of a run in the beginning of its campaign, which repeats earlier failures and has one run of each
+    profile.
     """
 
     profile: Word | None
+    """The profile of the run. None in a cell that does not explore."""
     time_limit_s: Seconds
+    """The time limit of the run."""
     is_shortened: bool = False
+    """True if the campaign gave the run `time_limit_s` to fit the budget, although its cell has no time limit."""
     rotation: Rotation | None = None
+    """The profiles that the run's cell should have had. None in a cell that does not explore."""
 
 
 def parse_run_command(command: str) -> tuple[Cell, int] | None:

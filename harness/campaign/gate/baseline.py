@@ -47,16 +47,20 @@ _KIND_OF_OPERATION = r"^\S+(?= no longer succeeds)|(?<=^liveness no )\S+"
 
 
 class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The configuration in which a failure is accepted.
+    """The configuration in which a baseline accepts a failure or a warning.
 
     The other axes of a cell, such as its faults, are not part of the scope: they only affect how likely a bug is to
     appear.
     """
 
     system: str
+    """The option `--system`."""
     workload: str | None
+    """The option `--workload`. None stands for the system's default workload."""
     tuning: str | None = None
+    """The option `--tuning`."""
     mutant: str | None = None
+    """The option `--mutant`."""
 
     @classmethod
     def from_cell(cls, cell: Cell) -> Scope:
@@ -101,16 +105,20 @@ def _normalize_path(name: str) -> str:
 
 
 class AcceptedFailure(msgspec.Struct, frozen=True):
-    """A known failure. `note` is free text, such as an issue number.
-
-    Entries written by earlier releases have no `scope`. They apply to every run, and their signature is a legacy
-    signature. `legacy` marks an entry that has a scope but whose signature was taken from a run of such a release.
-    """
+    """A known failure."""
 
     signature: Signature
+    """The signature of the failure."""
     note: str = ""
+    """Free text, such as the number of a bug report."""
     scope: Scope | None = None
+    """Where the failure is accepted. An entry without a scope comes from an earlier release. It applies to every run,
+    and is treated as `legacy`.
+    """
     legacy: bool = False
+    """True if the signature was taken from a run of an earlier release, which listed only the first violation of each
+    check. Such an entry also accepts the other violations that the same check finds in the run.
+    """
 
     @property
     def is_legacy(self) -> bool:
@@ -127,12 +135,16 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
 
 
 class AcceptedWarning(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A standing warning. An entry for a note about coverage never accepts a warning that may mean damage."""
+    """A known warning."""
 
     name: str
+    """The name of the warning."""
     may_be_damage: bool
+    """If this is false, the entry accepts only a note, and never a warning that may mean damage."""
     scope: Scope
+    """Where the warning is accepted."""
     note: str = ""
+    """Free text, such as the reason why you accept the warning."""
 
     def accepts(self, row: Row, warning: WarningRow) -> bool:
         is_covered = self.name == warning.name and (self.may_be_damage or not warning.may_be_damage)
@@ -143,24 +155,33 @@ class AcceptedWarning(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Baseline(msgspec.Struct, frozen=True):
-    """The content of a baseline file. `baseline` is the schema version, and distinguishes the file from other JSON.
-
-    `every_check` is true if the file lists every failed check of a run. Older files list only the first, whose entry
-    then also accepts the others. Unless the file `names_dirty_reads`, an entry for a loss also accepts dirty reads.
-    Unless it has `exact_signatures`, an entry also accepts a failure to which earlier releases gave its signature.
-    Unless it `hides_secrets`, an entry may have a secret itself where a failure has the secret's name.
-    Unless it `knows_missed_profiles`, it accepts the note about them, which its release could not have listed.
-    """
+    """The failures and warnings that a gate accepts. `--write-baseline` writes such a file."""
 
     baseline: Integer
+    """The number of the file's format. This field also distinguishes a baseline from other JSON files."""
     failures: Sequence[AcceptedFailure] = ()
+    """The failures that are accepted."""
     version: str = VERSION
+    """The version of splitbrain that wrote the file."""
     every_check: bool = False
+    """True if the file lists every failed check of a run. Older files list only the first failed check, whose entry
+    then also accepts the failures of the run's other checks.
+    """
     names_dirty_reads: bool = False
+    """If this is false or absent, an entry for a `lost write` or a `lost element` also accepts a `dirty read`."""
     exact_signatures: bool = False
+    """If this is false or absent, an entry also accepts a failure to which earlier releases gave its signature. So an
+    entry for the first kind of operation that a cluster refuses also covers the other kinds, and the crash point of an
+    entry may be a point that came after the failure.
+    """
     warnings: Sequence[AcceptedWarning] = ()
+    """The warnings that are accepted."""
     hides_secrets: bool = False
+    """If this is false or absent, an entry may have a secret itself where the signature of a failure has only the
+    secret's name.
+    """
     knows_missed_profiles: bool = False
+    """If this is false or absent, the file accepts the note `profiles`, which its release could not have listed."""
 
     def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
         """Return the entries that accept the failure of `row` with this signature.

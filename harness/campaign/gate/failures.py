@@ -12,21 +12,25 @@ from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, 
 
 
 class FailureGroup(msgspec.Struct, frozen=True):
-    """The invalid runs that share a signature. `known` is true if the baseline accepts it, and `example` is the
-    earliest.
+    """The invalid runs that share a signature.
 
-    One bug often fails several checks, so a run is grouped only under the first check that has new failures. `also`
-    lists the failures of the run's other checks that the baseline does not accept. `profiles` and `points` are
-    those of `--nemesis explore` and the last crash points in these runs.
+    One bug often fails several checks, so a run is grouped only under the first check that has new failures.
     """
 
     signature: Signature | None
+    """The signature that the runs share. None if their failure has no signature."""
     count: int
+    """The number of runs."""
     known: bool
+    """True if the baseline accepts the failure."""
     example: Row
+    """The earliest of the runs."""
     also: Sequence[Signature] = ()
+    """The failures of the runs' other checks that the baseline does not accept."""
     profiles: Sequence[str] = ()
+    """The profiles of `--nemesis explore` that the runs had."""
     points: Sequence[str] = ()
+    """The last crash points before the failures."""
 
     @property
     def title(self) -> str:
