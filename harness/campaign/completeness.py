@@ -105,7 +105,7 @@ def _find_repeated_jobs(records: Iterable[RunRecord]) -> dict[str, str]:
     """Return an error by run name for jobs that finished more than once. Only unfinished attempts may be repeated."""
     runs = [(record.run.name, record.job) for record in records]
     counts = Counter(job for _, job in runs)
-    return {name: "its job has another finished run" for name, job in runs if counts[job] > 1}
+    return {name: "another finished run has the same cell and seed" for name, job in runs if counts[job] > 1}
 
 
 def list_absent_shards(parts: Sequence[tuple[int, int]]) -> list[int]:

@@ -24,7 +24,8 @@ def apply_gaps(checks: Mapping[str, Check], gaps: Iterable[Gap]) -> dict[str, Ch
         if name in checks and checks[name].verdict is Verdict.INVALID:
             amended[name] = replace(checks[name], is_complete=False)
         else:
-            amended[name] = Check(Verdict.UNKNOWN, f"inconclusive: {gap}")
+            # Campaigns count a run as inconclusive only if its faults are what it lacks.
+            amended[name] = Check(Verdict.UNKNOWN, f"inconclusive: {gap}" if name == NEMESIS_CHECK else str(gap))
     return amended
 
 
@@ -41,7 +42,7 @@ def find_closing_gap(test: Test, observations: RunObservations, checks: Mapping[
         return Gap(Effect.RUN_UNKNOWN, "stats", cause, "run it again without --fail-fast")
     if observations.ended_early_ns is not None:
         seconds = (observations.ended_early_ns - (observations.began_ns or 0)) / 1e9
-        return Gap(Effect.RUN_UNKNOWN, "stats", f"--fail-fast ended the main phase after {seconds:.1f} s")
+        return Gap(Effect.RUN_UNKNOWN, "stats", f"--fail-fast stopped the workload after {seconds:.1f} s")
 
     seems_recovered = not is_invalid and checks[RECOVERY].verdict is Verdict.VALID
     lag = add_findings(observations.after_healing).lag

@@ -213,7 +213,7 @@ def _derive_untried(obligation: Obligation) -> Findings:
     is_prevented = obligation.outcome == NOT_TRIED and obligation.evidence is not None
     if not (obligation.is_blocked or is_prevented):
         return Findings()
-    return report_untried(f"the failure has blocked the audit's obligation `{obligation.topic}`")
+    return report_untried(f"the failure kept the audit from completing its check `{obligation.topic}`")
 
 
 def _derive_warning(obligation: Obligation) -> Findings:

@@ -248,7 +248,7 @@ def _review_interruption(row: FaultRow, excuses: Sequence[Excuse]) -> FaultRow:
     own = (excuse for excuse in excuses if excuse.node in row.nodes and excuse.begin <= row.begin <= excuse.end)
     if use_excuse(own, NEMESIS_CHECK):
         return row
-    advice = "no other fault is known to have reached it; if it needs other nodes too, start it on these as well"
+    advice = "no other fault is known to have reached it; if it needs other nodes too, start it there as well"
     return msgspec.structs.replace(row, evidence=None, trouble=f"{row.evidence[INTERRUPTED]}; {advice}")
 
 

@@ -50,8 +50,8 @@ def describe_missed_point(test: Test, faults: Sequence[FaultRow]) -> str | None:
     """Return a message if the fault with the option `at=` was never injected at a point."""
     for spec in test.nemesis:
         if AT in spec.given and not any(row.fault == spec.name and row.point for row in faults):
-            missing = f"no node was held at a point that matches `{short(str(spec.given[AT]))}`"
-            return f"no {spec.name} took place; {missing}; `points` in results.json lists those that were seen"
+            missing = f"no node was stopped at a point that matches `{short(str(spec.given[AT]))}`"
+            return f"no {spec.name} took place; {missing}; `points` in results.json lists the points that were seen"
     return None
 
 

@@ -75,7 +75,7 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
     findings = add_findings(observations.after_healing)
     if findings.lag is not None and not findings.lag.is_certain:
-        return Check(Verdict.UNKNOWN, f"inconclusive: {findings.lag.message}")
+        return Check(Verdict.UNKNOWN, findings.lag.message)
 
     reason = f"the healed cluster served every {WORKLOADS.find(test.workload).unit}"
     for node in sorted(findings.damaged):

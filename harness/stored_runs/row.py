@@ -67,73 +67,104 @@ PointCounts = Annotated[
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """The summary of one run.
-
-    - `run` is the run's directory relative to the store, and `began` is in seconds since the epoch.
-    - `turn` is set for the runs of a campaign's first rotation.
-    - `ended` is how the process ended: `ended` (with results), `crash`, `out of time`, `out of memory`, `refused` or
-      `interrupted`. It is empty for an incomplete run.
-    - `signatures` are the signatures of all violations, and `signature` is the first of them.
-    - `legacy_signatures` has one signature per failed check. It is empty for runs of earlier releases.
-    - `former_signatures` pairs a signature with that of earlier releases, if these blamed a later crash point.
-    - `names_dirty_reads` is false for runs of earlier releases, which gave these the signature of a loss.
-    - `is_fully_checked` is true for an invalid run that would be valid without the listed violations.
-    - `unchecked` says why an invalid run is not. It is empty in rows of earlier releases.
-    - `system_version` is the version of the system under test, if it has its own.
-    - `faults` counts the proven faults of each kind.
-    - `layers` names the faults for which the run asked for a layer, whether or not its machine could provide one.
-    - `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
-    - `points` is None without the disk layer, and `profile` without `--nemesis explore`.
-    - `conditions` has each action under each condition, if the run has swept them.
-    - `requests` are those that happened or are required. It is None for runs of earlier releases, or without results.
-    - `keeps` says which files remain after pruning: `all`, `results` or `row`.
-    - `may_have_lost_violation` is None in rows of earlier releases, so read it through `may_hide_failure`.
-    - `last_point` is unset in rows of earlier releases, so read it through `crash_point`.
-    - `warning_details` is empty in rows of earlier releases, so read it through `list_warnings`.
-    - `omissions` is None in rows of earlier releases, and if the cluster never formed.
-    """
+    """The summary of one run, which remains even if the run's other files are pruned."""
 
     run: RunPath
+    """The run's directory, relative to the store."""
     campaign: str | None = None
+    """The name of the campaign's directory."""
     job: Word | None = None
+    """The number of the cell and the seed, such as `003-17`."""
     cell: Cell
+    """The options of the run."""
     seed: Integer | None
+    """The seed of the run."""
     turn: Turn | None = None
+    """Set if the run belongs to the beginning of the campaign, which has one run of each profile."""
     verdict: Outcome
+    """The outcome of the run. It is `inconclusive` if only the check `nemesis` is unknown, and `crash` if the run has
+    no results. A campaign does not count a run that was `interrupted` or is `incomplete`.
+    """
     ended: str = "ended"
+    """How the run's process ended: `ended` if it left results, or else `crash`, `out of time`, `out of memory`,
+    `refused` or `interrupted`. It is empty for an incomplete run.
+    """
     reason: str
+    """Why the run has that outcome."""
     signature: Signature | None = None
+    """The signature of the first violation."""
     signatures: tuple[Signature, ...] = ()
+    """The signatures of all violations."""
     legacy_signatures: tuple[Signature, ...] = ()
+    """One signature for each failed check, in the form that earlier releases used."""
     former_signatures: tuple[tuple[Signature, Signature], ...] = ()
+    """Pairs of a signature and the signature that earlier releases gave the same failure, if they blamed a later crash
+    point.
+    """
     names_dirty_reads: bool = False
+    """If this is false or absent, the signatures `lost write` and `lost element` also cover a `dirty read`."""
     is_fully_checked: bool = False
+    """True for an invalid run that would be valid without the listed violations."""
     unchecked: str = ""
+    """Why an invalid run was not fully checked."""
     began: Timestamp
+    """When the run began, in seconds since 1970."""
     seconds: Seconds
+    """How long the run took."""
     version: str = ""
+    """The version of splitbrain."""
     system_version: str = ""
+    """The version of the system under test. It is empty for the built-in Raft."""
     command: Command = ""
+    """The command that repeats the run."""
     operations: Mapping[str, Count] = {}
+    """The number of client operations, as in the results."""
     faults: Mapping[str, Count] = {}
+    """How many faults of each kind count as tested."""
     layers: tuple[Literal["disk", "clock"], ...] = ()
+    """The layers that the run asked for, whether or not its machine could provide them."""
     leader_changes: Count | None = None
+    """The number of elections that were won. None if the system does not log elections."""
     minority_leader_cuts: Count = 0
+    """How often a partition left a leader on the side of the minority."""
     majority_leader_cuts: Count = 0
+    """How often a partition left a leader on the side of the majority."""
     statistics: Statistics | None = None
+    """The throughput, the availability and the latencies of the clients."""
     keeps: str = "all"
+    """Which files of the run remain after pruning: `all`, `results` or `row`."""
     spellings: Spellings = Spellings()
-    may_have_lost_violation: bool | None = None
+    """Equivalent ways to write the run's options, by which a baseline matches the run."""
+    may_have_lost_violation: bool | None = None  # read it through `may_hide_failure`
+    """Whether the run crashed, and may have found a violation that was lost with its results. For an old file,
+    splitbrain reads this from the `reason`.
+    """
     failovers: Count | None = None
+    """How often another node was seen to take over as the leader. None if the system reports no leader."""
     expects_failover: bool = False
+    """Whether the system and its number of nodes allow another node to take over as the leader."""
     profile: Word | None = None
+    """With `--nemesis explore`, the profile that the run really had."""
     points: PointCounts | None = None
+    """How often each crash point was seen and how often it was hit, for at most 250 points. None unless the run had the
+    disk layer or the link layer.
+    """
     requests: Sequence[Request] | None = None
+    """What the run was asked to test, if it happened or is required. None if the run has no results. Without this
+    field, the gate judges the run's coverage by its options.
+    """
     warnings: Mapping[str, str] = {}
-    last_point: str | msgspec.UnsetType | None = msgspec.UNSET
+    """The text of the run's warnings, by topic."""
+    last_point: str | msgspec.UnsetType | None = msgspec.UNSET  # read it through `crash_point`
+    """The last crash point that a fault hit before the violation. For an old file, splitbrain reads the point from the
+    `reason`.
+    """
     omissions: Mapping[str, str] | None = None
-    warning_details: tuple[WarningRow, ...] = ()
+    """What the run did not test, as in the results. None if the cluster never formed."""
+    warning_details: tuple[WarningRow, ...] = ()  # read it through `list_warnings`
+    """One entry for each kind of warning. For an old file, splitbrain derives the entries from `warnings`."""
     conditions: tuple[PairRow, ...] = ()
+    """In a run of the profile `points-actions`, each action under each condition."""
 
     def list_warnings(self) -> Sequence[WarningRow]:
         """Return each kind of warning that the run has."""
@@ -146,8 +177,12 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def bare_reason(self) -> str:
-        """The reason, for a line that already names the verdict. An inconclusive run's reason begins with it."""
-        return self.reason.removeprefix(f"{self.verdict}: ")
+        """The reason, for a line that already names the verdict.
+
+        The reason of an inconclusive run begins with that word. So may the reason of an unknown run, if the check
+        `nemesis` is not its only unknown check, or if an earlier release has stored the run.
+        """
+        return self.reason.removeprefix(f"{self.verdict}: ").removeprefix(f"{Outcome.INCONCLUSIVE}: ")
 
     @property
     def failures(self) -> Sequence[Signature | None]:

@@ -61,3 +61,10 @@ def test_a_note_does_not_hide_a_warning_about_damage_with_the_same_message():
     repeated = Gap(Effect.WARN, "audit", "why", "advice", name="second")
     damage = Gap(Effect.WARN, "audit", "why", "advice", name="third", may_be_damage=True)
     assert [row.name for row in derive_warning_rows([note, repeated, damage])] == ["first", "third"]
+
+
+@pytest.mark.parametrize(("check", "is_inconclusive"), [("nemesis", True), ("recovery", False), ("stats", False)])
+def test_only_a_gap_in_the_faults_is_called_inconclusive(check, is_inconclusive):
+    (amended,) = apply_gaps({}, [Gap(Effect.RUN_UNKNOWN, check, "why")]).values()
+    assert amended.verdict is Verdict.UNKNOWN
+    assert ("inconclusive" in amended.reason) == is_inconclusive

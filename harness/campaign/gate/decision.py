@@ -48,38 +48,58 @@ class Finding(msgspec.Struct, frozen=True):
     """The result of one check of the gate."""
 
     check: str
+    """What was checked, such as `failures`, `failure rate` or one of the plan's thresholds."""
     verdict: Verdict
+    """The verdict of this check."""
     reason: str
+    """Why the check has that verdict."""
 
 
 class GateDecision(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a gate. The failure rate is below `bound` with `confidence`, and `statement` says so in words.
+    """The result of a gate.
 
-    `versions` counts runs by version, for each tested system and for splitbrain. `unused` lists the baseline entries
-    that matched no run, and `gone` lists their signatures. `notices` do not affect the verdict, and `warnings` do
-    so only with `Gate.fail_on_warnings`. `unchecked_runs` counts the runs with accepted failures that were not fully
-    checked.
+    `splitbrain gate --json` prints this object, and the report `gate.json` contains it. Both add the field `campaign`:
+    the output has the path of the campaign's directory, and the report has its name.
     """
 
     verdict: Verdict
+    """The worst verdict of all findings. The gate passes only if it is valid."""
     statement: str
+    """A sentence that states the bound on the failure rate, or says why there is no bound."""
     bound: float
+    """An upper bound on the share of runs that have a new failure."""
     confidence: float
+    """The confidence with which the bound holds, such as 0.95."""
     planned: int | None
+    """The number of runs that were planned, if that is known."""
     conclusive: int
+    """The number of runs that are valid or invalid."""
     new_failures: int
+    """The number of invalid runs with a failure that the baseline does not accept."""
     counts: Mapping[str, int]
+    """The number of runs with each outcome."""
     failures: Sequence[FailureGroup]
+    """The invalid runs, grouped by their signatures."""
     findings: Sequence[Finding]
+    """The result of each check of the gate."""
     began: float | None = None
+    """When the campaign began, in seconds since 1970."""
     shard: tuple[int, int] = (1, 1)
+    """The number of the campaign's shard, and the number of all shards."""
     versions: Mapping[str, Mapping[str, int]] = {}
+    """The number of runs with each version, for each system and for `splitbrain`."""
     gone: Sequence[Signature] = ()
+    """The signatures of the entries in `unused`."""
     unused: Sequence[AcceptedFailure] = ()
+    """The failures in the baseline whose scope was tested, but that no run had."""
     notices: Sequence[str] = ()
+    """Remarks that do not affect the verdict."""
     warnings: Sequence[WarningGroup] = ()
+    """The warnings of all runs. They affect the verdict only with `fail_on_warnings`."""
     unused_warnings: Sequence[AcceptedWarning] = ()
+    """The warnings in the baseline that may mean damage, and whose scope was tested, but that no run had."""
     unchecked_runs: int = 0
+    """The number of runs whose failures the baseline accepts, but that were not fully checked."""
 
     @property
     def passed(self) -> bool:
@@ -176,9 +196,9 @@ def format_percent(rate: float) -> str:
 def _describe_failure_rate(new_failures: int, trials: int, bound: float, confidence: float) -> str:
     """Return a sentence that states the upper bound on the failure rate, or why there is none."""
     if trials == 0:
-        return "the failure rate is unknown: no conclusive run apart from known failures"
+        return "the failure rate is unknown: apart from known failures, no run was valid or invalid"
     if new_failures == trials:
-        return "there is no upper bound on the failure rate: every conclusive run failed"
+        return "there is no upper bound on the failure rate: every run that counts as evidence has failed"
     limit = format_percent(bound)
     return f"the failure rate is below {limit} with {100 * confidence:g} % confidence ({new_failures} of {trials})"
 
@@ -235,7 +255,7 @@ def _check_cells(conclusive: Iterable[Row], cells: Iterable[Cell]) -> list[Findi
     planned = dict.fromkeys(cells)
     covered = {row.cell for row in conclusive}
     if absent := [cell for cell in planned if cell not in covered]:
-        reason = f"no conclusive run in {len(absent)} of {len(planned)} cells, such as {absent[0]}"
+        reason = f"no run was valid or invalid in {len(absent)} of {len(planned)} cells, such as {absent[0]}"
         return [Finding("cells", Verdict.UNKNOWN, reason)]
     return []
 
@@ -250,7 +270,7 @@ def _check_failures(failures: Sequence[FailureGroup], known_runs: int, trials: i
         more = f" and {len(new) - 5} more kinds" if len(new) > 5 else ""
         return Finding("failures", Verdict.INVALID, f"{groups}{more}" + (f"; also {accepted}" if accepted else ""))
     if trials == 0:
-        reason = f"no run rules out a new failure; {accepted}" if accepted else "no run was conclusive"
+        reason = f"no run rules out a new failure; {accepted}" if accepted else "no run was valid or invalid"
         return Finding("failures", Verdict.UNKNOWN, reason)
     return Finding("failures", Verdict.VALID, f"no new failure; {accepted}" if accepted else "no failure")
 
@@ -437,7 +457,7 @@ def _check_threshold(threshold: Threshold, rows: Sequence[Row]) -> Finding:
     rows = [row for row in rows if threshold.applies_to(row)]
     measured = [row for row in rows if threshold.measure(row) is not None]
     if not rows:
-        return Finding(threshold.text, Verdict.UNKNOWN, "applies to no conclusive run")
+        return Finding(threshold.text, Verdict.UNKNOWN, "applies to no run that was valid or invalid")
     if len(measured) < len(rows):
         example = next(row.run for row in rows if threshold.measure(row) is None)
         reason = f"not measured in {len(rows) - len(measured)} of {len(rows)} runs, such as {example}"

@@ -122,3 +122,7 @@ def test_a_wrong_deciding_check_and_a_damaged_hint_are_ignored(run, deciding_che
     results["checks"]["log-patterns"]["violation"]["hint"] = [1]
     store(run, results)
     assert report_what_happened(run).endswith("n1: panic")
+
+
+def test_an_unknown_run_of_an_earlier_release_is_not_shown_as_inconclusive(rows):
+    assert rows("unknown", reason="inconclusive: n2 still lags").bare_reason == "n2 still lags"

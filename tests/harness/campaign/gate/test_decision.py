@@ -112,7 +112,7 @@ def test_runs_that_were_interrupted_do_not_count_at_all(rows):
 def test_no_runs_do_not_pass():
     decision = evaluate_gate([], Gate())
     assert decision.verdict is Verdict.UNKNOWN
-    assert "no conclusive run" in decision.statement
+    assert "no run was valid or invalid" in decision.statement
 
 
 def test_how_many_more_runs_a_rate_would_need(rows):
@@ -150,7 +150,7 @@ def test_a_cell_without_a_conclusive_run_was_not_tested(rows, silent):
     made = [*rows.many(100), *rows.many(silent, "unknown", cell=other)]
     decision = evaluate_gate(made, Gate(coverage=Coverage(faults=0)), planned=PlannedRuns([CELL, other], 200))
     assert decision.verdict is Verdict.UNKNOWN
-    assert finding(decision, "cells").reason == f"no conclusive run in 1 of 2 cells, such as {other}"
+    assert finding(decision, "cells").reason == f"no run was valid or invalid in 1 of 2 cells, such as {other}"
     assert finding(decision, "runs").reason == f"{len(made)} of 200 planned runs were made"
 
 
