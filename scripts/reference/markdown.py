@@ -51,9 +51,12 @@ def format_code(language: str, code: str) -> str:
     return f"```{language}\n{code}\n```"
 
 
+def format_anchor(heading: str) -> str:
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
 def format_link(text: str, heading: str, file: str = "") -> str:
-    anchor = re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
-    return f"[`{text}`]({file}#{anchor})"
+    return f"[`{text}`]({file}#{format_anchor(heading)})"
 
 
 def format_page(title: str, blocks: Iterable[str]) -> str:
