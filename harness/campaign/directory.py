@@ -4,7 +4,7 @@ A campaign has a directory such as `store/night-20260102T030405.678Z`. The follo
 whenever the campaign is killed, they show which runs had finished and which were in progress.
 
 - `campaign.json`: The plan, the cells and the seeds. The file is written once.
-- `003-17/`: The run of cell 3 with seed 17. It has the files of a run, and the next four files.
+- `003-17/`: The run of cell 3 with seed 17. It has the files of any run, and also the entries below.
 - `003-17/job.json`: The cell and the seed of the run. The file is written before the run starts.
 - `003-17/output.txt`: What the run printed.
 - `003-17/check.state`: Whether the run has found a violation, in case the run cannot save its results.

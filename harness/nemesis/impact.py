@@ -76,7 +76,7 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     """The measurements that show that the fault took effect, as listed under "Evidence". None if there is no evidence.
 
     Each key of a fault's `evidence` names a measurement, and most measurements have one value for each node.
-    `splitbrain nemesis` says what counts as evidence for each fault.
+    `splitbrain nemesis` says what counts as evidence for each fault. The table has the most important keys.
 
     - `unseen`: The nodes for which there is no evidence. A fault with this key does not count as tested.
     - `probes`: For a partition, how many of the cut links carried test packets before the fault (`heard_before`) and

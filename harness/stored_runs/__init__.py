@@ -6,7 +6,8 @@ and `current` to the run that started last. A run has only the files that apply 
 - `test.json`: The definition of the test, with all its options.
 - `history.jsonl`: The history.
 - `results.json`: The verdict, and everything that it rests on.
-- `report.html`, `report.txt`: The report, as a page and as text.
+- `report.txt`: The report as text.
+- `report.html`: The report as a page.
 - `artefact.json`: What is needed to reproduce a failure.
 - `interrupted`: An empty file that marks a run which a signal interrupted. SIGKILL leaves no such file.
 - `status.jsonl`: On real nodes, samples of each node's status.
