@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 import click
 
+from splitbrain.harness.commands.console.help import MAX_WIDTH, parse_description, write_introduction
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import build_command
 from splitbrain.harness.commands.console.streams import Streams
@@ -38,7 +39,7 @@ _COMMANDS_BY_TASK = {
     "Test a system": {
         "init": ("init:init_command", "Write an adapter, a campaign plan and a CI workflow to start from."),
         "try": ("try_system:try_command", "Smoke-test a system adapter."),
-        "run": ("run:run_command", "Run one test: a workload under faults, then check the history."),
+        "run": ("run:run_command", "Run a workload under faults, and check the history."),
         "check": ("check.command:check_command", "Check recorded histories from any source."),
         "demo": ("demo:demo_command", "Test a correct Raft, then one with a deliberate bug."),
         "container": ("container.command:container_command", "Run a command in a Linux container, as on macOS."),
@@ -75,12 +76,24 @@ _COMMANDS_BY_TASK = {
 COMMANDS = {name: entry for commands in _COMMANDS_BY_TASK.values() for name, entry in commands.items()}
 """For each command: its `module:function`, and its summary in `splitbrain --help`."""
 
+_HELP = """Inject faults into a distributed system, record the history of client operations, and check that history for
+linearizability and other consistency properties. `splitbrain COMMAND --help` describes a command.
+
+    splitbrain demo --env sim
+    splitbrain init kv
+    splitbrain run --system kv_adapter.py --env local --nodes 3
+    splitbrain check history.edn
+"""
+
 _GC_THRESHOLD = 1_000_000
 """Allocations between garbage collections. There are few cycles, and the default of 700 slows simulations down."""
 
 
 class _Application(click.Group):
-    """A group whose help lists the commands by task instead of alphabetically."""
+    """A group whose help begins with examples, and lists the commands by task instead of alphabetically."""
+
+    def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        write_introduction(formatter, parse_description(self.help or ""))
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, COMMANDS))
@@ -106,8 +119,8 @@ def build_application(arguments: list[str]) -> click.Group:
         callback=_require_command,
         invoke_without_command=True,
         params=[click.Option(["--version"], callback=_print_version, help="Print the version.", **_EAGER_FLAG)],
-        help="Inject faults into a distributed system, record the history of client operations, and check it for "
-        "linearizability and other consistency properties.",
+        context_settings={"max_content_width": MAX_WIDTH},
+        help=_HELP,
         epilog=f"Exit codes: {LEGEND}.",
     )
 

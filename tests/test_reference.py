@@ -28,7 +28,7 @@ def test_every_option_of_a_command_has_a_row(name):
     section = (REFERENCE / "commands.md").read_text().split(f"\n## splitbrain {name}\n")[1].split("\n## ")[0]
     parameters = build_application([name]).commands[name].params
     options = [option for parameter in parameters for option in parameter.opts if option.startswith("-")]
-    assert re.findall(r"^\| `(-[\w-]+)", section, re.MULTILINE) == options
+    assert sorted(re.findall(r"^\| `(-[\w-]+)", section, re.MULTILINE)) == sorted(options)
 
 
 @pytest.mark.parametrize("module", ["splitbrain", "splitbrain.generators", "splitbrain.models"])

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import short
 
@@ -18,7 +19,12 @@ ArchiveFlag = Annotated[
     Path | None,
     Flag(
         metavar="FILE",
-        help="Pack the campaign and the files of its failed runs into this .tar.gz file. It can contain secrets.",
+        group=Group.REPORTS,
+        help="Pack the campaign into this .tar.gz file, which unpacks to a store. The archive has all files of "
+        "each run that is not valid, so it can contain secrets. Of a valid run it has only the outcome, "
+        "unless the run is the first with a warning that may mean damage. The command leaves out, and names, "
+        "sockets, pipes, devices, unreadable files, files with more than 2 GiB of data, and symbolic links "
+        "that are absolute or contain `..`. An interrupted campaign still writes its archive.",
     ),
 ]
 

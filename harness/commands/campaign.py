@@ -30,8 +30,9 @@ from splitbrain.harness.commands.console.flags import (
     with_parameters,
 )
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.commands.gate import GateOptions, GateRunner, print_decision
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.options import PLAN_KEYS, declare, is_omitted
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.safety.escape import shell, short
@@ -48,49 +49,122 @@ if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fa
 class PlanOptions:
     """The command-line options that override settings of a plan, other than its axes. Each field is a flag."""
 
-    hosts: Annotated[str | None, Flag(help="Hosts for --env ssh or attach, as a file or a list.")] = None
+    hosts: Annotated[
+        str | None,
+        Flag(
+            metavar="HOSTS",
+            group=Group.HOSTS,
+            help="The machines for --env ssh, or the containers for --env attach, as for `splitbrain run`.",
+        ),
+    ] = None
     seeds: Annotated[
         str | None,
-        Flag(help="Seeds for each combination: a count (100), a range (1..100), or new random seeds (fresh:20)."),
+        Flag(
+            metavar="SEEDS",
+            group=Group.COMMON,
+            help="The seeds for each combination of options: a count (100 means the seeds 1 to 100), a range "
+            "(101..200), or a number of new random seeds (fresh:20). This option is required unless the plan has "
+            "seeds.",
+        ),
     ] = None
-    time_limit: Annotated[float | None, Flag(help="Seconds of operations and faults in each run.")] = None
+    time_limit: Annotated[
+        float | None,
+        Flag(
+            metavar="SECONDS",
+            group=Group.COMMON,
+            help="For how long clients work in each run while faults are injected. The default is 30, which some "
+            "profiles of explore exceed.",
+        ),
+    ] = None
     declare(vars(), option_fields(PLAN_KEYS))
-    jobs: Annotated[int | None, Flag(help="Number of simultaneous runs.")] = None
+    jobs: Annotated[
+        int | None,
+        Flag(
+            group=Group.COMMON, help="How many runs execute at once. The default is 1, and ssh and attach allow only 1."
+        ),
+    ] = None
     wall: Annotated[
         float | None,
         Flag(
-            help="Start no more runs after this many seconds. With --nemesis explore and no --time-limit, "
-            "the first runs are shortened if some profile would otherwise get none."
+            metavar="SECONDS",
+            group=Group.COMMON,
+            help="Start no more runs after this time. With --nemesis explore, the campaign shortens its first runs, "
+            "down to 5 s, if some profile would otherwise get no run. It never shortens runs if you give "
+            "--time-limit, in the simulator, with dask, or in a revision before 11.",
         ),
     ] = None
-    runs: Annotated[int | None, Flag(help="Start at most this many runs.")] = None
+    runs: Annotated[int | None, Flag(group=Group.CAMPAIGN, help="Start at most this many runs.")] = None
     until_all_hit: Annotated[
-        bool, Flag("--until-all-hit", help="Start no more runs once every crash point that was seen has been hit.")
+        bool,
+        Flag(
+            "--until-all-hit",
+            group=Group.CAMPAIGN,
+            help="Start no more runs once every profile of explore has run, and every crash point that the runs have "
+            "seen has been hit.",
+        ),
     ] = False
-    run_wall: Annotated[float | None, Flag(help="Timeout per run in seconds, including setup and checks.")] = None
-    memory: Annotated[int | None, Flag(help="Address space limit per run, in megabytes.")] = None
+    run_wall: Annotated[
+        float | None,
+        Flag(
+            metavar="SECONDS",
+            group=Group.CAMPAIGN,
+            help="How long one run may take, including its setup and its checks, before it counts as crashed. The "
+            "default is the time limit plus 300, or more if the system has long timeouts.",
+        ),
+    ] = None
+    memory: Annotated[
+        int | None,
+        Flag(
+            metavar="MB",
+            group=Group.CAMPAIGN,
+            help="The limit on the address space of each run's process. The default is 8192.",
+        ),
+    ] = None
     keep: Annotated[
         str | None,
         Flag(
-            help="How many valid runs keep their histories and logs: all, or a number. "
-            "With the value failures, no valid run keeps them."
+            metavar="WHICH",
+            group=Group.OUTPUT,
+            help="Which valid runs keep their histories and logs: all, a number of the most recent runs, or failures "
+            "(the default), which means no valid runs. A run always keeps its files if it is not valid, or if it "
+            "has a warning that may mean damage.",
         ),
     ] = None
     disk: Annotated[
         float | None,
-        Flag(help="Delete the files of the oldest valid runs when the campaign exceeds this many megabytes."),
+        Flag(
+            metavar="MB",
+            group=Group.OUTPUT,
+            help="Delete the files of the oldest valid runs when the campaign exceeds this size.",
+        ),
     ] = None
     shrink_budget: Annotated[
-        float | None, Flag(help="Total CPU seconds for shrinking new failures in the simulator; 0 disables it.")
+        float | None,
+        Flag(
+            metavar="SECONDS",
+            group=Group.REPRODUCTION,
+            help="The total CPU time for shrinking new failures in the simulator, after the runs. The default is 60, "
+            "and 0 turns it off. The variable SPLITBRAIN_NO_SHRINK=1 turns off all shrinking in campaigns.",
+        ),
     ] = None
     shrink_wall: Annotated[
         float | None,
         Flag(
-            help="Total seconds for shrinking new failures on real nodes. "
-            "Failures of the built-in Raft are shrunk in the simulator, within --shrink-budget."
+            metavar="SECONDS",
+            group=Group.REPRODUCTION,
+            help="The total time for shrinking new failures on real nodes. The default is 0, which turns it off. "
+            "Failures of the built-in Raft are shrunk in the simulator instead, within --shrink-budget.",
         ),
     ] = None
-    name: Annotated[str | None, Flag(help="The name of the plan and its campaigns.")] = None
+    name: Annotated[
+        str | None,
+        Flag(
+            metavar="NAME",
+            group=Group.CAMPAIGN,
+            help="The name of the plan, by which other commands find its campaigns. The default is the name of the "
+            "plan's file, or else campaign.",
+        ),
+    ] = None
 
     def to_plan_table(self) -> dict[str, Any]:
         """Return the settings in the shape of a plan."""
@@ -110,31 +184,106 @@ class PlanOptions:
         )
 
 
+_PlanArgument = Annotated[
+    Path | None,
+    Argument(
+        help="A plan in TOML, whose settings the options override. With --resume, it may also be the directory of "
+        "a campaign."
+    ),
+]
+_ShardFlag = Annotated[
+    str,
+    Flag(
+        metavar="I/N",
+        group=Group.MACHINES,
+        help="Execute only one part of the runs, such as 2/8 for the second of eight parts. `splitbrain merge` "
+        "combines the shards. All shards need the same seeds, so fresh seeds are refused.",
+    ),
+]
+_EngineFlag = Annotated[
+    str,
+    Flag(
+        metavar="ENGINE",
+        group=Group.MACHINES,
+        help="What executes the runs: pool (processes on this machine) or dask (the workers of --scheduler).",
+    ),
+]
+_SchedulerFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="ADDRESS", group=Group.MACHINES, help="The address of the dask scheduler, such as tcp://10.0.0.1:8786."
+    ),
+]
+_ResumeFlag = Annotated[
+    bool,
+    Flag(
+        "--resume",
+        group=Group.CAMPAIGN,
+        help="Continue an interrupted campaign, without repeating its finished runs. In the plan, only jobs, "
+        "budget, store, shrink and gate may have changed.",
+    ),
+]
+_OnFailureFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="COMMAND",
+        group=Group.CAMPAIGN,
+        help="A shell command to run, for at most 60 s, whenever a run fails with a signature that is new to this "
+        "campaign. The command gets the variables SPLITBRAIN_RUN (the run's directory), SPLITBRAIN_ARTEFACT, "
+        "SPLITBRAIN_VERDICT, SPLITBRAIN_REASON, SPLITBRAIN_SIGNATURE (the first new signature), "
+        "SPLITBRAIN_SIGNATURES (all of the run's signatures, one on each line), SPLITBRAIN_SEED, "
+        "SPLITBRAIN_CELL, SPLITBRAIN_VERSION (of splitbrain) and SPLITBRAIN_COMMAND (which repeats the run).",
+    ),
+]
+_GateFlag = Annotated[
+    bool,
+    Flag(
+        "--gate",
+        group=Group.COMMON,
+        help="Apply `splitbrain gate` to the campaign when it ends. The options for the gate, its reports and its "
+        "coverage need this option.",
+    ),
+]
+_DryRunFlag = Annotated[
+    bool,
+    Flag(
+        "--dry-run",
+        group=Group.CAMPAIGN,
+        help="Only show what would run, how long it would take, and whether --wall would shorten the runs.",
+    ),
+]
+_SchemaFlag = Annotated[bool, Flag("--schema", group=Group.CAMPAIGN, help="Print the JSON schema of a plan.")]
+
+
 @with_parameters({**axis_parameters(), **dataclass_parameters(PlanOptions), **dataclass_parameters(GateOptions)})
 def campaign_command(
     flag_values: dict[str, Any],
     *,
-    plan: Annotated[Path | None, Argument(help="A TOML plan, or with --resume a campaign directory.")] = None,
+    plan: _PlanArgument = None,
     compose: ComposeFlag = None,
-    shard: Annotated[str, Flag(help="Run only shard I of N, such as 2/8.")] = "1/1",
-    engine: Annotated[str, Flag(help="Where to run: pool (this machine) or dask.")] = "pool",
-    scheduler: Annotated[str | None, Flag(help="The address of the dask scheduler.")] = None,
-    resume: Annotated[bool, Flag("--resume", help="Continue a campaign that was interrupted.")] = False,
-    on_failure: Annotated[str | None, Flag(help="A shell command, called once per run with a new signature.")] = None,
-    gate: Annotated[bool, Flag("--gate", help="Apply `splitbrain gate` to the campaign when it ends.")] = False,
+    shard: _ShardFlag = "1/1",
+    engine: _EngineFlag = "pool",
+    scheduler: _SchedulerFlag = None,
+    resume: _ResumeFlag = False,
+    on_failure: _OnFailureFlag = None,
+    gate: _GateFlag = False,
     archive: ArchiveFlag = None,
-    dry_run: Annotated[bool, Flag("--dry-run", help="Show what would run, and how long it would take.")] = False,
-    schema: Annotated[bool, Flag("--schema", help="Print the JSON schema of a plan.")] = False,
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
-    json: Annotated[bool, Flag("--json", help="Print only the summary, as a JSON object.")] = False,
+    dry_run: _DryRunFlag = False,
+    schema: _SchemaFlag = False,
+    store: StoreFlag = Path("store"),
+    json: Annotated[bool, Flag("--json", group=Group.OUTPUT, help="Print only the summary, as a JSON object.")] = False,
 ) -> None:
-    """Run every combination of options with every seed. A run that crashes or hangs does not affect the others.
+    """Run every combination of options with every seed. To vary an option, give it several values, as in `--nodes 3,5`.
 
-    To vary an option of `splitbrain run`, give several values separated by commas, as in `--nodes 3,5`. The values of
-    --nemesis and --tuning contain commas themselves, so repeat those flags instead.
+        splitbrain campaign --env sim --nodes 3,5 --seeds 4 --time-limit 5
+        splitbrain campaign kv_campaign.toml --gate
 
-    Exits with 0 if all runs are valid, 1 if any is invalid, 2 if any is unknown. With --gate, the exit code is that of
-    `splitbrain gate` for this campaign.
+    You can vary --env, --nodes, --workload, --nemesis, --concurrency, --rate, --interval, --system, --compose,
+    --mutant, --tuning, --clock and --revision. To vary --nemesis or --tuning, whose values contain commas, repeat the
+    option. The defaults are as for `splitbrain run`, except that --env is sim, or docker for a Compose project.
+
+    A run that crashes or hangs does not affect the other runs. The command exits with 0 if all runs are valid, with 1
+    if a run is invalid, and with 2 if the verdict is unknown. With --gate, the exit code is the decision of the gate.
     """
     if schema:
         _print_schema()
@@ -143,8 +292,7 @@ def campaign_command(
         raise UsageError("--dry-run: only for new campaigns; omit --resume")
     terminal = Terminal(json)
     shard_spec = parse_shard(shard)
-    flag_values["system"] = choose_system(flag_values["system"], compose)
-    options = _drop_unset(axes=_parse_axes(flag_values), **build_dataclass(PlanOptions, flag_values).to_plan_table())
+    options = _collect_overrides(flag_values, compose)
     gate_runner = _create_gate_runner(build_dataclass(GateOptions, flag_values), gate, options, terminal)
     if not dry_run:
         _prepare_outputs(gate_runner, archive, flag_values["to"])
@@ -154,9 +302,7 @@ def campaign_command(
         executor = _create_executor(engine, scheduler, loaded_plan, terminal)
         _prune_store(campaign.store, loaded_plan, terminal, campaign)
     else:
-        from splitbrain.harness.campaign.plan.load import load_plan
-
-        loaded_plan = load_plan(plan, options)
+        loaded_plan = _load_plan(plan, options)
         if dry_run:
             _print_dry_run(loaded_plan, store, shard_spec, may_shorten, terminal)
             return
@@ -178,6 +324,12 @@ def parse_shard(text: str) -> tuple[int, int]:
     if match is None or not 1 <= int(match[1]) <= int(match[2]):
         raise UsageError(f"--shard {short(text)}: must be I/N with I from 1 to N, such as 2/8")
     return int(match[1]), int(match[2])
+
+
+def _collect_overrides(flag_values: Mapping[str, Any], compose: str | None) -> dict[str, Any]:
+    """Return the settings of a plan that the command line gives, except the gate's settings."""
+    axes = _parse_axes({**flag_values, "system": choose_system(flag_values["system"], compose)})
+    return _drop_unset(axes=axes, **build_dataclass(PlanOptions, flag_values).to_plan_table())
 
 
 def _drop_unset(**options: object) -> dict[str, Any]:
@@ -226,6 +378,12 @@ def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignD
 
     if plan.store.is_bounded and store.is_dir():
         terminal.best_effort(f"pruning {store}", step)
+
+
+def _load_plan(path: Path | None, options: dict[str, Any]) -> Plan:
+    from splitbrain.harness.campaign.plan.load import load_plan
+
+    return load_plan(path, options)
 
 
 def _create_campaign(store: Path, plan: Plan, shard_spec: tuple[int, int], terminal: Terminal) -> CampaignDirectory:

@@ -10,7 +10,7 @@ import msgspec
 from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.errors import INVALID, UNKNOWN, VALID
 from splitbrain.harness.safety.escape import short
 
@@ -19,14 +19,23 @@ if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fa
 
 
 def compare_command(
-    before: Annotated[str, Argument(help="A campaign or a plan, by name or path.")],
-    after: Annotated[str, Argument(help="The campaign to compare with it.")],
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    before: Annotated[
+        str,
+        Argument(help="A campaign's directory or name. A plan's name or file stands for the plan's newest campaign."),
+    ],
+    after: Annotated[str, Argument(help="The later campaign, named in the same way.")],
+    store: StoreFlag = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only the comparison, as a JSON object.")] = False,
 ) -> None:
-    """List new failures, resolved failures and performance regressions, in Markdown.
+    """Compare two campaigns, and list new failures, resolved failures and performance regressions in Markdown.
 
-    Exits with 1 if there is a new failure, 2 if either campaign is incomplete or has no conclusive run.
+        splitbrain compare before-the-fix after-the-fix
+
+    A combination of options has a regression if the median of its runs' latency or recovery time has grown by more than
+    a quarter.
+
+    Exits with 1 if there is a new failure. Otherwise it exits with 2 if either campaign is incomplete or has no run
+    that is valid or invalid, and else with 0.
     """
     from splitbrain.harness.campaign.completeness import check_completeness
     from splitbrain.harness.campaign.find import find_campaign
@@ -42,7 +51,7 @@ def compare_command(
     missing = [
         f"{campaign.name}: {line}"
         for campaign, completeness in ((first, old), (second, new))
-        for line in _describe_gaps(completeness)
+        for line in _describe_missing_results(completeness)
     ]
     for line in missing:
         terminal.say(f"missing: {short(line)}")
@@ -56,10 +65,10 @@ def compare_command(
     raise Exit(UNKNOWN if missing else VALID)
 
 
-def _describe_gaps(completeness: Completeness) -> Iterator[str]:
+def _describe_missing_results(completeness: Completeness) -> Iterator[str]:
     """Yield each reason why the campaign's results are incomplete."""
     yield from completeness.planned.missing
     if not completeness.planned.finished:
         yield "it has not ended"
     if not any(row.verdict.conclusive for row in completeness.rows):
-        yield "no run was conclusive"
+        yield "no run was valid or invalid"

@@ -10,7 +10,7 @@ from click.exceptions import Exit
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.commands.console.execution import execute, print_results
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.commands.console.parameters import Flag, StoreFlag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
@@ -22,14 +22,24 @@ MUTANT = "Q1"
 
 
 def demo_command(
-    env: Annotated[str, Flag(help="Where nodes run: auto, docker, local or sim.")] = "auto",
-    time_limit: Annotated[float, Flag(help="Seconds of operations and faults in each test.")] = 45.0,
+    env: Annotated[
+        str,
+        Flag(
+            metavar="ENV",
+            help="Where nodes run: docker, local or sim. With auto, splitbrain takes the first that works here.",
+        ),
+    ] = "auto",
+    time_limit: Annotated[
+        float, Flag(metavar="SECONDS", help="For how long clients work in each test while faults are injected.")
+    ] = 45.0,
     seed: Annotated[int, Flag(help="The random seed.")] = 7,
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    store: StoreFlag = Path("store"),
 ) -> None:
-    """Test a correct Raft, then one with a deliberate bug, under partitions, clock skew, kills and pauses.
+    """Test a correct Raft, and then a Raft with a deliberate bug, under partitions, clock skew, kills and pauses.
 
-    Exits with 0 only if the first is valid and the second is invalid.
+        splitbrain demo --env sim
+
+    Exits with 0 if the first run is valid and the second run is invalid, and otherwise with 1.
     """
     terminal = Terminal()
     environment, reason = choose(env)

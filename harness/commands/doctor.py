@@ -81,11 +81,13 @@ class Diagnosis:
 
 
 def doctor_command(
-    as_json: Annotated[bool, Flag("--json", help="Only JSON on stdout.")] = False,
+    as_json: Annotated[bool, Flag("--json", help="Print only the findings, as one JSON object.")] = False,
 ) -> None:
     """Show what this machine supports, what is missing, and which features need the missing parts.
 
-    Always exits with 0, because simulating the built-in Raft needs nothing.
+        splitbrain doctor
+
+    Always exits with 0, because any machine can simulate the built-in Raft.
     """
     findings = [_diagnose(check) for check in CHECKS]
     reasons = {name: why_unavailable(environment) for name, environment in ENVIRONMENTS.items()}
@@ -349,7 +351,9 @@ CHECKS = (
         _probe_program_simulator,
     ),
     Requirement("Docker SDK", "--env docker", "pip install docker", partial(_probe_package, "docker")),
-    Requirement("Docker Engine", "--env docker", f"start one, or {advise_installation('docker.io')}", _probe_engine),
+    Requirement(
+        "Docker Engine", "--env docker", f"start an engine, or {advise_installation('docker.io')}", _probe_engine
+    ),
     Requirement(
         "node image", "--env docker", "the first run builds it", lambda: _query_engine("list images", _find_node_image)
     ),

@@ -16,12 +16,20 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.models.properties import is_property_model
 from splitbrain.harness.checks.wanted import select_violation
-from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
+from splitbrain.harness.commands.console.flags import (
+    ComposeFlag,
+    RecordedSystemFlag,
+    RecordedWorkloadFlag,
+    option_parameters,
+    select_given,
+    with_parameters,
+)
 from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.definition.builder import fix_tuning, with_scenario, with_schedule
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
@@ -62,46 +70,97 @@ _VERIFY_LIMIT_S = 120.0
 _LIVE_HINT = "--live writes a test that starts the system, and passes once the bug is fixed"
 
 
+_VerifyFlag = Annotated[
+    bool,
+    Flag(
+        "--verify",
+        group=Group.COMMON,
+        help="With --bug-report: run the report's script here, and say whether the script shows the failure.",
+    ),
+]
+_TimeLimitFlag = Annotated[
+    float | None,
+    Flag(
+        metavar="SECONDS", group=Group.COMMON, help=f"How long --verify may take. The default is {_VERIFY_LIMIT_S:g}."
+    ),
+]
+_SignatureFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="TEXT",
+        group=Group.COMMON,
+        help="With --bug-report: if the run has several failures, report the failure whose signature contains "
+        "this text.",
+    ),
+]
+_JsonFlag = Annotated[
+    bool,
+    Flag(
+        "--json",
+        group=Group.OUTPUT,
+        help="With --bug-report: print only one JSON object, whose `outcome` is `reproduced`, `not reproduced` or "
+        "`not tried`.",
+    ),
+]
+_LiveFlag = Annotated[
+    bool,
+    Flag(
+        "--live",
+        group=Group.COMMON,
+        help="With --pytest: write a test that starts real nodes and injects the run's faults again.",
+    ),
+]
+_HostsFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="HOSTS",
+        group=Group.HOSTS,
+        help="With --live: the machines or containers to test on, for a run in ssh or attach.",
+    ),
+]
+
+
 @with_parameters({name: option_parameters()[name] for name in SENSITIVE_SETTINGS})
 def export_command(
     settings: dict[str, Any],
     *,
-    path: Annotated[Path, Argument(metavar="RUN", help="A run by path or name, or its artefact.json.")],
-    pytest: Annotated[Path | None, Flag(metavar="FILE", help="The test file to write; it must not exist.")] = None,
+    path: Annotated[
+        Path,
+        Argument(metavar="RUN", help="A failed run, by its path or its name in the store, or the run's artefact.json."),
+    ],
+    pytest: Annotated[
+        Path | None, Flag(metavar="FILE", group=Group.COMMON, help="Write a regression test to this new file.")
+    ] = None,
     bug_report: Annotated[
-        Path | None, Flag(metavar="DIR", help="Write a report for the system's maintainers to this new directory.")
+        Path | None,
+        Flag(
+            metavar="DIR", group=Group.COMMON, help="Write a report for the system's maintainers to this new directory."
+        ),
     ] = None,
-    verify: Annotated[
-        bool, Flag("--verify", help="With --bug-report: run its script here, and say whether it shows the failure.")
-    ] = False,
-    time_limit: Annotated[
-        float | None, Flag(metavar="SECONDS", help=f"How long --verify may take (default: {_VERIFY_LIMIT_S:g}).")
-    ] = None,
-    signature: Annotated[
-        str | None, Flag(help="With --bug-report: report the failure whose signature contains this text.")
-    ] = None,
-    json: Annotated[bool, Flag("--json", help="With --bug-report: print the outcome as one JSON object.")] = False,
-    live: Annotated[
-        bool, Flag("--live", help="Write a test that starts the system and injects the run's faults again.")
-    ] = False,
-    system: Annotated[
-        str | None,
-        Flag(help="The custom adapter, if the test needs it. For safety, code named only in the artefact is not run."),
-    ] = None,
+    verify: _VerifyFlag = False,
+    time_limit: _TimeLimitFlag = None,
+    signature: _SignatureFlag = None,
+    json: _JsonFlag = False,
+    live: _LiveFlag = False,
+    system: RecordedSystemFlag = None,
     compose: ComposeFlag = None,
-    workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
-    hosts: Annotated[str | None, Flag(help="With --live: the hosts to test on, for ssh and attach.")] = None,
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    workload: RecordedWorkloadFlag = None,
+    hosts: _HostsFlag = None,
+    store: StoreFlag = Path("store"),
 ) -> None:
-    """Export a failed run as a bug report, or as a pytest regression test.
+    """Export a failed run as a pytest regression test, or as a bug report for the maintainers of the system.
 
-    A bug report has a script that starts the nodes on the data that they had at a crash. It needs no splitbrain.
+        splitbrain export store/latest --pytest test_stale_read.py
+        splitbrain export store/latest --bug-report bug-report --verify
 
-    For a simulated run, the test repeats the run from its seed.
+    For a simulated run, the test repeats the run from its seed. For a run on real nodes, the test by default starts no
+    nodes, and only checks the recorded counterexample again. With --live, the test starts the system and injects the
+    faults again, so it fails until the bug is fixed.
 
-    For a run on real nodes, the test by default starts no nodes: it only runs the checker on the recorded
-    counterexample. With --live, the test starts the system and injects the faults again, so it fails until the bug is
-    fixed.
+    If the run saved data at a crash, the bug report has a script that starts the nodes on that data, without
+    splitbrain. With --verify, the command runs the script in private namespaces on the data of each crash, until the
+    failure shows. It exits with 0 whether or not the failure shows. Commands for a container or another host are never
+    tried. Your server reads the stored data with your access to files, so verify only runs that you trust.
     """
     if (pytest is None) == (bug_report is None):
         raise UsageError("give either --bug-report DIR or --pytest FILE")
@@ -184,7 +243,7 @@ def _confirm_reported_test(
         terminal.say(f"warning: the run tested {short(recorded.tested)}, but the commands are those of {test.tested}")
     if recorded.client and not client:
         shown = escape.shell(hide_option("client", recorded.client))
-        terminal.say(f"warning: to ask the nodes with the run's client, add --client {shown}")
+        terminal.say(f"warning: the run had its own client; for the script to use it, add --client {shown}")
     return msgspec.structs.replace(test, client=client or UNSET)
 
 

@@ -19,7 +19,8 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.archive import ArchiveFlag, prepare_archive, save_archive
 from splitbrain.harness.commands.console.flags import dataclass_parameters, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import shell
 from splitbrain.harness.store import replace_file
@@ -50,49 +51,147 @@ _COVERAGE_OPTIONS = (
 class GateOptions:
     """The options of the gate. Each field is a command-line flag."""
 
-    baseline: Annotated[Path | None, Flag(help="A file of accepted failures and warnings.")] = None
+    baseline: Annotated[
+        Path | None,
+        Flag(
+            metavar="FILE",
+            group=Group.GATE,
+            help="A file of accepted failures and warnings, so that the gate fails only on new failures.",
+        ),
+    ] = None
     write_baseline: Annotated[
         Path | None,
-        Flag(help="Write a baseline that accepts this campaign's failures and warnings, and those in --baseline."),
+        Flag(
+            metavar="FILE",
+            group=Group.GATE,
+            help="Write a baseline that accepts this campaign's failures and warnings, and keeps the entries of "
+            "--baseline. The new file does not change this decision.",
+        ),
     ] = None
     fail_on_warnings: Annotated[
-        str | None, Flag(help="Which warnings fail the gate unless the baseline accepts them: none, damage or all.")
+        str | None,
+        Flag(
+            metavar="WHICH",
+            group=Group.GATE,
+            help="Which warnings fail the gate unless the baseline accepts them: none (the default), damage (the "
+            "warnings that may mean damage), or all (also the notes on what was not tested).",
+        ),
     ] = None
-    max_rate: Annotated[float | None, Flag(help="The failure rate must be below this; 0.01 is 1 %.")] = None
-    confidence: Annotated[float | None, Flag(help="The confidence level for --max-rate; 0.95 is 95 %.")] = None
-    max_unknown: Annotated[float | None, Flag(help="The maximum fraction of unknown or crashed runs.")] = None
-    max_inconclusive: Annotated[float | None, Flag(help="The maximum fraction of inconclusive runs.")] = None
+    max_rate: Annotated[
+        float | None,
+        Flag(
+            metavar="FRACTION",
+            group=Group.GATE,
+            help="Pass only if there are enough runs to show that at most this fraction of runs has a new failure; "
+            "0.01 is 1 %. The gate uses the one-sided Clopper-Pearson bound.",
+        ),
+    ] = None
+    confidence: Annotated[
+        float | None,
+        Flag(metavar="FRACTION", group=Group.GATE, help="The confidence level for --max-rate. The default is 0.95."),
+    ] = None
+    max_unknown: Annotated[
+        float | None,
+        Flag(
+            metavar="FRACTION",
+            group=Group.GATE,
+            help="The largest fraction of runs that may be unknown or crashed. The default is 0.05.",
+        ),
+    ] = None
+    max_inconclusive: Annotated[
+        float | None,
+        Flag(
+            metavar="FRACTION",
+            group=Group.GATE,
+            help="The largest fraction of runs that may be inconclusive, because a fault did not occur or has no "
+            "evidence. The default is 0.1.",
+        ),
+    ] = None
     faults: Annotated[
         int | None,
         Flag(
-            help="In each combination of options, at least this many faults of each type "
-            "must have evidence that they took effect."
+            group=Group.COVERAGE,
+            help="In each combination of options, at least this many faults of each kind must have evidence that they "
+            "took effect. The default is 1.",
         ),
     ] = None
-    operations: Annotated[int | None, Flag(help="The minimum number of operations that got a reply.")] = None
+    operations: Annotated[
+        int | None,
+        Flag(
+            group=Group.COVERAGE,
+            help="The minimum number of operations in the campaign that got a reply. The default is 1.",
+        ),
+    ] = None
     leader_changes: Annotated[
-        int | None, Flag(help="The minimum number of elections won, including the first of each run.")
+        int | None,
+        Flag(
+            group=Group.COVERAGE,
+            help="The minimum number of elections won, including the first election of each run. For a system that "
+            "does not log its elections, failovers count instead.",
+        ),
     ] = None
     minority_leader_cuts: Annotated[
-        int | None, Flag(help="The minimum number of partitions that cut the leader off from the majority.")
+        int | None,
+        Flag(group=Group.COVERAGE, help="The minimum number of partitions that cut the leader off from the majority."),
     ] = None
     majority_leader_cuts: Annotated[
-        int | None, Flag(help="The minimum number of partitions that leave the leader with a majority.")
+        int | None,
+        Flag(group=Group.COVERAGE, help="The minimum number of partitions that leave the leader with a majority."),
     ] = None
-    failovers: Annotated[int | None, Flag(help="How often another node must have taken over as the leader.")] = None
-    points_hit: Annotated[int | None, Flag(help="The minimum number of distinct crash points that were hit.")] = None
+    failovers: Annotated[
+        int | None,
+        Flag(group=Group.COVERAGE, help="The minimum number of times that another node took over as the leader."),
+    ] = None
+    points_hit: Annotated[
+        int | None,
+        Flag(group=Group.COVERAGE, help="The minimum number of distinct crash points at which a fault hit a node."),
+    ] = None
     renames_and_deletions: Annotated[
-        int | None, Flag(help="The minimum number of distinct crash points seen that rename or delete a file.")
+        int | None,
+        Flag(
+            group=Group.COVERAGE,
+            help="The minimum number of distinct crash points, hit or not, that rename or delete a file.",
+        ),
     ] = None
     threshold: Annotated[
-        list[str] | None, Flag(help="A performance limit to meet, such as p99<500ms for latency; repeatable.")
+        list[str] | None,
+        Flag(
+            metavar="LIMIT",
+            group=Group.GATE,
+            help="A limit that every valid or invalid run must meet, such as 'p99<500ms' or 'availability>99%'. "
+            "Repeat the option for several limits. The figures p50, p95, p99 and max are latencies of answered "
+            "operations: the operations that succeeded, and the compare-and-sets that found another value. The "
+            "figure availability is the share of operations that were answered, and rate is the number of "
+            "operations invoked per second. The figure recovery is the longest time from healing the last active "
+            "fault to the first success of an operation invoked afterwards. A recovery that the next fault "
+            "interrupts is not counted.",
+        ),
     ] = None
     report: Annotated[
-        str | None, Flag(help="Reports to write, separated by commas: junit, json, markdown, images, html.")
+        str | None,
+        Flag(
+            metavar="KINDS",
+            group=Group.REPORTS,
+            help="The reports to write, separated by commas: junit (junit.xml), json (gate.json), markdown (gate.md), "
+            "images (failure-1.png and so on) and html (campaign.html, for readers who lack the store).",
+        ),
     ] = None
-    to: Annotated[Path | None, Flag(help="The directory for reports; by default the campaign's directory.")] = None
+    to: Annotated[
+        Path | None,
+        Flag(
+            metavar="DIR",
+            group=Group.REPORTS,
+            help="The directory for the reports. The default is the campaign's directory.",
+        ),
+    ] = None
     artefact: Annotated[
-        str | None, Flag(help="The name of the CI artifact that holds the reports, for the GitHub step summary.")
+        str | None,
+        Flag(
+            metavar="NAME",
+            group=Group.REPORTS,
+            help="The name of the upload that holds the reports. In GitHub Actions, the gate writes a step summary, "
+            "which refers readers to this upload.",
+        ),
     ] = None
 
     @property
@@ -187,7 +286,7 @@ class GateRunner:
         file = shell(str(path))
         command = f"splitbrain gate {shell(str(campaign.path))} --baseline {file} --write-baseline {file}"
         return [
-            f"{path} {' and '.join(problems)}, so it may excuse new failures. Rewrite it from a campaign of this "
+            f"{path} {' and '.join(problems)}, so it may accept new failures. Rewrite it from a campaign of this "
             f"release with `{command}`, review it, and delete the entries that are still unscoped or legacy"
         ]
 
@@ -336,19 +435,26 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
 def gate_command(
     flag_values: dict[str, Any],
     *,
-    campaign: Annotated[str, Argument(help="A campaign or a plan, by name or path.")],
+    campaign: Annotated[
+        str,
+        Argument(help="A campaign's directory or name. A plan's name or file stands for the plan's newest campaign."),
+    ],
     archive: ArchiveFlag = None,
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
-    json: Annotated[bool, Flag("--json", help="Print only the decision, as a JSON object.")] = False,
+    store: StoreFlag = Path("store"),
+    json: Annotated[
+        bool, Flag("--json", group=Group.OUTPUT, help="Print only the decision, as a JSON object.")
+    ] = False,
 ) -> None:
     """Decide whether a campaign passes, for use in CI.
 
-    Exits with 0 if the campaign passes, 1 if it fails a condition of the gate, 2 if its runs prove too little to
-    decide.
+        splitbrain gate kv_campaign.toml
+        splitbrain gate kv_campaign.toml --report junit,html --to reports
 
-    To select a plan's newest campaign, give the plan's name or its file as CAMPAIGN. The command rejects a plan file
-    whose options or seeds differ from those that the campaign ran with. The settings under [gate] come from that file
-    as it is now.
+    Exits with 0 if the campaign passes, with 1 if it has a new failure or violates a limit that you set, and with 2 if
+    its runs prove too little to decide.
+
+    If CAMPAIGN is a plan's file, the settings under [gate] come from that file as it is now, and the options override
+    them. The command rejects the file if the campaign ran with other options or seeds.
 
     To apply the gate as soon as a campaign ends, use `splitbrain campaign --gate`.
     """

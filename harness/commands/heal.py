@@ -1,4 +1,4 @@
-"""`splitbrain heal`: clean up after killed harnesses."""
+"""`splitbrain heal`: clean up after runs that were killed."""
 
 from __future__ import annotations
 
@@ -10,10 +10,16 @@ from splitbrain.harness.errors import UNKNOWN, VALID
 
 
 def heal_command() -> None:
-    """Undo the faults and remove the resources of runs whose harness was killed. Touches nothing else.
+    """Undo the faults and remove the nodes of runs that were killed before they could clean up.
 
-    Exits with 0 if everything was cleaned up, or 2 if something, such as a host, could not be reached. In that case,
-    the next run retries the cleanup automatically.
+        splitbrain heal
+
+    Each run writes what it changes to an undo log in $SPLITBRAIN_STATE/ledger, and the command removes only what such
+    runs have left. It never disturbs a run in progress. You must undo custom faults yourself, and the changes that an
+    adapter's setup commands made on SSH machines.
+
+    Exits with 0 if everything was cleaned up, and with 2 if something, such as a host, could not be reached. In that
+    case, the next run tries the cleanup again. If a machine is gone for good, delete its undo log.
     """
     terminal = Terminal()
     lines = list[str]()

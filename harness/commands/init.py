@@ -53,18 +53,32 @@ _SKELETONS = {
 
 
 def init_command(
-    name: Annotated[str | None, Argument(metavar="[NAME]", help="The name of your system; kv by default.")] = None,
+    name: Annotated[str | None, Argument(metavar="[NAME]", help="The name of your system. The default is kv.")] = None,
     compose: Annotated[
-        str | None, Flag(metavar="FILE", help="Instead, print the section for this Compose file, and write a client.")
+        str | None,
+        Flag(
+            metavar="FILE",
+            help="Instead of writing an adapter, print the section x-splitbrain for this Compose file, and write a "
+            "client for you to complete.",
+        ),
     ] = None,
     language: Annotated[
-        str | None, Flag(help="With --compose: go, rust or java. By default that of the project, or else go.")
+        str | None,
+        Flag(
+            metavar="LANGUAGE",
+            help="With --compose: the language of the client, which is go, rust or java. The default is the project's "
+            "language, or else go.",
+        ),
     ] = None,
     as_json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """Write a commented adapter, a campaign plan and a GitHub Actions workflow into the current directory.
 
-    The adapter starts a placeholder server, so it can be run before you change it. Existing files are kept.
+        splitbrain init kv
+        splitbrain init --compose docker-compose.yml
+
+    The adapter starts a placeholder server, so you can run the adapter before you change it. Existing files are never
+    overwritten.
     """
     if compose is not None and name is not None:
         raise UsageError(f"NAME {short(repr(name))}: with --compose, no adapter is written; leave it out")

@@ -16,6 +16,7 @@ from splitbrain.checkers.formats import jsonl
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.definition.command_lines import replay_command
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UNKNOWN, UsageError
@@ -34,14 +35,42 @@ class Stop:
     """The options of an inspection."""
 
     at: Annotated[
-        str | None, Flag(metavar="TIME", help="Stop a run in vm at this time of its history, such as 5.89 or 5890.6ms.")
+        str | None,
+        Flag(
+            metavar="TIME",
+            group=Group.INSPECTION,
+            help="Stop the replay of a run in vm at this time of its history, such as 5.89 (seconds) or 5890.6ms, and "
+            "run the command of --exec. Clients and the other nodes stay frozen.",
+        ),
     ] = None
     command: Annotated[
         str | None,
-        Flag("--exec", metavar="COMMAND", help="A shell command to run then. It gets $PID, $ADDRESS, $PORT and $OUT."),
+        Flag(
+            "--exec",
+            metavar="COMMAND",
+            group=Group.INSPECTION,
+            help="The shell command to run at the time of --at, in the directory and the namespaces of the node, for "
+            "up to 30 s of the guest's time. It gets the node's processes in $PID, the node's $ADDRESS and "
+            "$PORT, and a directory $OUT for files to copy out.",
+        ),
     ] = None
-    node: Annotated[str | None, Flag(help="The node beside which it runs; by default the first.")] = None
-    out: Annotated[Path | None, Flag(metavar="DIR", help="A new directory for the files that it puts in $OUT.")] = None
+    node: Annotated[
+        str | None,
+        Flag(
+            metavar="NODE",
+            group=Group.INSPECTION,
+            help="The node on which the command of --exec runs. The default is the first node.",
+        ),
+    ] = None
+    out: Annotated[
+        Path | None,
+        Flag(
+            metavar="DIR",
+            group=Group.INSPECTION,
+            help="A new directory for the files that the command of --exec puts in $OUT, and for the history up to "
+            "that time.",
+        ),
+    ] = None
 
 
 def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -> int:
@@ -52,7 +81,9 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
     test = validate_test(artefact.definition, runs_own_code=True)
     if test.environment not in WRAPPERS:
         first = f"{replay_command(str(run), test)} --env {next(iter(WRAPPERS))}"
-        raise UsageError(f"--at: a run in {test.environment} cannot be stopped; `{first}` finds one that can")
+        raise UsageError(
+            f"--at: a run in {test.environment} cannot be stopped; `{first}` finds a run that can be stopped"
+        )
     if (results := read_results(run)) is None or results.origin is None or results.seed != test.seed:
         raise UsageError(f"--at: {run} has no valid results.json of this run; name the directory of the finished run")
     time_ns = _parse_time_ns(at)

@@ -40,7 +40,10 @@ class _MutantRow(msgspec.Struct):
 def systems_command(
     as_json: Annotated[bool, Flag("--json", help="Print only the systems, as one JSON object.")] = False,
 ) -> None:
-    """List the systems that can be tested, with their workloads and tuning settings."""
+    """List the systems that can be tested, with their workloads and their settings for --tuning.
+
+    splitbrain systems
+    """
     rows = [
         _SystemRow(
             name,
@@ -64,7 +67,10 @@ def systems_command(
 def workloads_command(
     as_json: Annotated[bool, Flag("--json", help="Print only the workloads, as one JSON object.")] = False,
 ) -> None:
-    """List the workloads, with their operations, their checks, and the systems that support them."""
+    """List the workloads, with their operations, their checks, and the systems that support them.
+
+    splitbrain workloads
+    """
     systems = _load_classes(SYSTEMS)
     rows = [
         _WorkloadRow(
@@ -85,7 +91,10 @@ def workloads_command(
 def mutants_command(
     as_json: Annotated[bool, Flag("--json", help="Print only the mutants, as one JSON object.")] = False,
 ) -> None:
-    """List the deliberate bugs that --mutant can enable in the built-in Raft, and the property that each violates."""
+    """List the deliberate bugs that --mutant can enable in the built-in Raft, and the property that each bug violates.
+
+    splitbrain mutants
+    """
     rows = [_MutantRow(mutant.id, mutant.description, mutant.breaks) for mutant in MUTANTS.values()]
     if as_json:
         Terminal(as_json).document({"mutants": rows})

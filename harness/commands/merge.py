@@ -14,10 +14,20 @@ from splitbrain.harness.commands.console.parameters import Argument, Flag
 
 def merge_command(
     shards: Annotated[list[Path], Argument(help="The directories of the shards.")],
-    store: Annotated[Path, Flag(help="The directory for the merged campaign.")] = Path("store"),
+    store: Annotated[Path, Flag(metavar="DIR", help="The store in which the merged campaign is created.")] = Path(
+        "store"
+    ),
     json: Annotated[bool, Flag("--json", help="Print only the summary, as a JSON object.")] = False,
 ) -> None:
-    """Merge the shards of a campaign. Exits with 0 if the result is valid, 1 if invalid, 2 if unknown."""
+    """Merge the shards of a campaign, which `splitbrain campaign --shard` has run, into one campaign.
+
+        splitbrain merge one/wide-* two/wide-* --store whole
+
+    If a shard is missing, the command names it, and the campaign cannot be valid. If two directories contain the same
+    run, the worse outcome counts. A merged campaign cannot be resumed, so resume the shards and merge them again.
+
+    Exits with 0 if the merged campaign is valid, with 1 if it is invalid, and with 2 if its verdict is unknown.
+    """
     from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.campaign.merge import find_missing_shards, merge_shards
     from splitbrain.harness.report.campaign.files import write_campaign_reports

@@ -21,7 +21,10 @@ _EXAMPLE = "partition:majorities-ring,clock:offset=2s,kill:leader:interval=9"
 def nemesis_command(
     as_json: Annotated[bool, Flag("--json", help="Print only the faults, as one JSON object.")] = False,
 ) -> None:
-    """List the faults, with their options, environments, requirements, and the evidence that they took effect."""
+    """List the faults, with their options, environments, requirements, and the evidence that they took effect.
+
+    splitbrain nemesis
+    """
     if as_json:
         Terminal(as_json).document(
             {"faults": [_describe_fault(fault) for fault in FAULTS.values()], "targets": TARGET_DESCRIPTIONS}

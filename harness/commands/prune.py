@@ -7,30 +7,35 @@ from pathlib import Path
 from typing import Annotated
 
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.errors import UsageError
 
 
 def prune_command(
     plan: Annotated[Path | None, Argument(help="A plan whose [store] table sets the budget.")] = None,
-    days: Annotated[float | None, Flag(help="Remove runs and campaigns older than this many days.")] = None,
-    disk_mb: Annotated[float | None, Flag(help="The maximum size of the store, in megabytes.")] = None,
+    days: Annotated[
+        float | None, Flag(metavar="DAYS", help="Remove runs and campaigns older than this many days.")
+    ] = None,
+    disk_mb: Annotated[float | None, Flag(metavar="MB", help="The maximum size of the store.")] = None,
     dry_run: Annotated[bool, Flag("--dry-run", help="Only show what would be removed.")] = False,
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    store: StoreFlag = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
-    """Delete old runs to keep the store within a budget, which limits their age or total size.
+    """Delete old runs to keep the store within a budget, which limits the age of the runs or their total size.
+
+        splitbrain prune --days 90 --disk-mb 5000 --dry-run
 
     Runs and campaigns that are too old are deleted, whatever their verdict. If the store is still too large, the
     command deletes the files of valid runs. If that is not enough, it deletes runs and campaigns with failures, oldest
-    first, but only if the store would then fit within the budget. The newest campaign is never deleted.
+    first, but only if the store would then fit within the budget. The newest campaign is never deleted. To keep another
+    campaign permanently, move it out of the store.
 
-    Your own files are kept, except those that you put into a node's directory during its run. An unfinished run outside
-    a campaign counts as abandoned once it has written nothing for a day.
+    Your own files are kept, except for files that you put into a node's directory during its run. An unfinished run
+    outside a campaign counts as abandoned once it has written nothing for a day.
 
     To prune automatically, set the budget in the [store] table of a plan's TOML file. Every campaign started from that
-    plan then prunes the store before its first run and after its last. While a campaign runs, the disk needs room for
-    store.disk_mb plus keep.disk_mb, and more if many runs fail.
+    plan then prunes the store before its first run and after its last run. While a campaign runs, the disk needs room
+    for store.disk_mb plus keep.disk_mb, and more if many runs fail.
     """
     from splitbrain.harness.campaign.plan.load import load_plan
     from splitbrain.harness.campaign.prune.store import prune_store

@@ -17,14 +17,20 @@ from click.exceptions import Abort, Exit
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.results import Results
 from splitbrain.harness.commands.console.execution import execute, print_results
-from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, with_parameters
+from splitbrain.harness.commands.console.flags import (
+    ComposeFlag,
+    RecordedSystemFlag,
+    RecordedWorkloadFlag,
+    option_parameters,
+    with_parameters,
+)
 from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.commands.inspection import Stop, inspect_run
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
-from splitbrain.harness.definition.options import OPTIONS
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import INTERRUPTED, EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
@@ -63,43 +69,107 @@ _MAX_TIMES = 1_000_000
 _UNKNOWN_CAUSE = "unknown; the server's code may have changed, or it may use something that cannot be repeated"
 
 
+_TimesFlag = Annotated[
+    int | None,
+    Flag(
+        min=1,
+        max=_MAX_TIMES,
+        group=Group.COMMON,
+        help="Replay this many times, and report how often the failure recurs. In sim and vm, the replays use "
+        "consecutive seeds.",
+    ),
+]
+_EnvFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="ENV",
+        group=Group.COMMON,
+        help="Replay in another environment than the recorded one: auto, docker, local, sim or vm.",
+    ),
+]
+_WallFlag = Annotated[
+    int | None,
+    Flag(
+        min=1,
+        max=10**6,
+        metavar="SECONDS",
+        group=Group.COMMON,
+        help=f"With --env vm: for how long to try seeds until the failure recurs. The default is {_WALL_S}.",
+    ),
+]
+_AimAnewFlag = Annotated[
+    bool,
+    Flag(
+        "--aim-anew",
+        group=Group.COMMON,
+        help="Choose the targets of the faults again. For example, a fault that hit the leader then hits the node "
+        "that leads in the replay, instead of the recorded node.",
+    ),
+]
+_FailFastFlag = Annotated[
+    bool,
+    Flag("--fail-fast", group=Group.COMMON, help="End the workload at the first violation, as for `splitbrain run`."),
+]
+_BisectFlag = Annotated[
+    bool,
+    Flag(
+        "--bisect",
+        group=Group.COMMON,
+        help="Use the exit codes of `git bisect run`: 1 (bad) if a replay fails the same check as the recorded "
+        "run, 0 (good) if all replays are valid, and otherwise 125 (skip).",
+    ),
+]
+_HostsFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="HOSTS",
+        group=Group.HOSTS,
+        help="The machines or containers for a run in ssh or attach. You must name them again, because splitbrain "
+        "never connects to hosts that only a stored run names.",
+    ),
+]
+
+
 @with_parameters({name: option_parameters()[name] for name in SENSITIVE_SETTINGS})
 def replay_command(
     settings: dict[str, Any],
     *,
-    path: Annotated[Path, Argument(metavar="FILE|RUN", help="An artefact.json, or a run by path or name.")],
-    times: Annotated[
-        int | None, Flag(min=1, max=_MAX_TIMES, help="Number of replays. In sim and vm, they use consecutive seeds.")
-    ] = None,
-    env: Annotated[str | None, Flag(help="Override the recorded environment: auto, docker, local, sim or vm.")] = None,
-    wall: Annotated[
-        int | None, Flag(min=1, max=10**6, help=f"Seconds to look for a failure with --env vm; by default {_WALL_S}.")
-    ] = None,
-    aim_anew: Annotated[
-        bool, Flag("--aim-anew", help="Choose fault targets again: the current leader, not the recorded node.")
-    ] = False,
-    fail_fast: Annotated[bool, Flag("--fail-fast", help=f"{OPTIONS['fail_fast'].help}.")] = False,
-    bisect: Annotated[bool, Flag("--bisect", help="Exit codes for git bisect run: 0 good, 1 bad, 125 skip.")] = False,
+    path: Annotated[
+        Path,
+        Argument(metavar="FILE|RUN", help="A run, by its path or its name in the store, or the run's artefact.json."),
+    ],
+    times: _TimesFlag = None,
+    env: _EnvFlag = None,
+    wall: _WallFlag = None,
+    aim_anew: _AimAnewFlag = False,
+    fail_fast: _FailFastFlag = False,
+    bisect: _BisectFlag = False,
     stop: Stop,
-    system: Annotated[
-        str | None, Flag(help="The custom adapter, if any. For safety, code named only in the artefact is not run.")
-    ] = None,
+    system: RecordedSystemFlag = None,
     compose: ComposeFlag = None,
-    workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
-    hosts: Annotated[str | None, Flag(help="Hosts for ssh and attach. For safety, recorded ones are not used.")] = None,
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
-    json: Annotated[bool, Flag("--json", help="Print only the result, as one JSON object.")] = False,
+    workload: RecordedWorkloadFlag = None,
+    hosts: _HostsFlag = None,
+    store: StoreFlag = Path("store"),
+    json: Annotated[
+        bool, Flag("--json", group=Group.OUTPUT, help="Print only the result, as one JSON object.")
+    ] = False,
 ) -> None:
-    """Re-run a recorded test and report whether the failure reproduces.
+    """Run a recorded test again, and report whether its failure recurs.
 
-    A replay injects the recorded faults into the same nodes at the same times, or follows the run's scenario, if any.
+        splitbrain replay store/latest
+        splitbrain replay store/latest --system kv_adapter.py --times 10
 
-    A run in sim or vm repeats exactly, or else the digests differ and the replay has diverged. With --times, each
-    further replay gets a new seed and new faults. Elsewhere only the faults are repeated, so the failure may not recur:
-    count with --times how often it does, or let --env vm try one seed after another until it does.
+    A replay injects the recorded faults into the same nodes at the same times, or follows the run's scenario. It uses
+    the recorded timeouts, but the adapter's current checks and fatal log patterns.
 
-    Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 (skip
-    this commit) if the test cannot run here or cannot decide. A FILE that is not an artefact always gives 254.
+    A run in sim or vm repeats exactly, which the command verifies by comparing digests. With --times, each further
+    replay gets a new seed and new faults. In other environments only the faults are repeated, so the failure may not
+    recur. Use --times to count how often it recurs, or --env vm to try one seed after another until it recurs.
+
+    Exits with 0 if the replay is valid, with 1 if it is invalid, and with 2 if its verdict is unknown or its digest
+    differs. A search with --env vm that finds no failure exits with 2. With --at, the exit code is 0 if the command of
+    --exec succeeded, 1 if it failed, and 2 if the replay differed from the recorded run. A FILE that is not an artefact
+    always gives 254.
     """
     terminal = Terminal(json)
     path = locate_run(store, path)

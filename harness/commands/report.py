@@ -22,7 +22,8 @@ from splitbrain.harness.commands.check.flags import (
 )
 from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.commands.console.output import Terminal, printable
-from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import PAGE
 
@@ -36,29 +37,59 @@ STDOUT = Path("-")
 MAX_TABLE_ROWS = 10_000
 
 
+_OutputFlag = Annotated[
+    Path | None,
+    Flag(
+        metavar="FILE",
+        group=Group.COMMON,
+        help="The file to write, or - for standard output. The default is report.html in the directory of the run "
+        "or the campaign. For a history file, the report goes into the working directory.",
+    ),
+]
+_PngFlag = Annotated[
+    bool,
+    Flag(
+        "--png",
+        group=Group.COMMON,
+        help="Instead of a page, write a PNG image of the counterexample, the latency and the rate. This needs "
+        "the extra splitbrain[report].",
+    ),
+]
+
+
+_SubjectArgument = Annotated[
+    str,
+    Argument(
+        metavar="RUN|FILE|CAMPAIGN",
+        help="A run or a campaign, by its path or its name in the store, or a history file.",
+    ),
+]
+
+
 def report_command(
-    subject: Annotated[
-        str, Argument(metavar="RUN|FILE|CAMPAIGN", help="A run directory, a history file, or a campaign or plan name.")
-    ],
-    output: Annotated[
-        Path | None, Flag(help="The file to write, or - for stdout; by default report.html in the run or campaign.")
-    ] = None,
-    png: Annotated[bool, Flag("--png", help="Write a PNG image instead (needs splitbrain[report]).")] = False,
-    svg: Annotated[bool, Flag("--svg", help="Write an SVG image instead (needs splitbrain[report]).")] = False,
-    open_page: Annotated[bool, Flag("--open", help="Open the page in a browser.")] = False,
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    subject: _SubjectArgument,
+    output: _OutputFlag = None,
+    png: _PngFlag = False,
+    svg: Annotated[bool, Flag("--svg", group=Group.COMMON, help="Write the same image as --png, but as SVG.")] = False,
+    open_page: Annotated[bool, Flag("--open", group=Group.COMMON, help="Open the page in a browser.")] = False,
+    store: StoreFlag = Path("store"),
     *,
     flags: CheckFlags,
     workload: WorkloadFlag = None,
     system: SystemFlag = None,
 ) -> None:
-    """Write an HTML report of a run: the counterexample, all operations, latency, throughput, nodes and faults.
+    """Write a self-contained HTML page about a run, a campaign or a history file.
 
-    For a campaign, the report shows the failures and what has changed since the previous campaign. If the campaign
-    varies an option, such as the workload, the report also breaks down the verdicts by that option.
+        splitbrain report store/latest --open
+        splitbrain report history.edn --model cas-register
 
-    For a history file, the command first checks the history, and accepts the options of `splitbrain check`. By default,
-    that check is limited to two minutes.
+    The page of a run shows the counterexample, all operations, latency, throughput, nodes and faults.
+
+    The page of a campaign shows the failures, and what has changed since the previous campaign. If the campaign varies
+    an option, such as the workload, the page also breaks down the verdicts by that option.
+
+    For a history file, the command first checks the history, and so it accepts the options of `splitbrain check`. By
+    default, that check is limited to two minutes.
     """
     from splitbrain.harness.report.page.content import find_history_file
 

@@ -11,9 +11,10 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.console.execution import execute, print_failure, print_results
 from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.commands.console.parameters import Flag, StoreFlag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.scenario_file import load_scenario, refuse_replaced_options
 from splitbrain.harness.errors import EnvironmentFailure
@@ -21,24 +22,54 @@ from splitbrain.harness.run.environment import choose, require_possible
 from splitbrain.harness.store import claim_directory, create_run_directory
 from splitbrain.harness.systems import choose_system
 
+_ScenarioFlag = Annotated[
+    Path | None,
+    Flag(
+        metavar="FILE",
+        group=Group.FAULTS,
+        help="Instead of injecting random faults, play the scenario in this file in rounds, until a round fails.",
+    ),
+]
+_SeedFlag = Annotated[
+    int | None,
+    Flag(
+        group=Group.COMMON,
+        help="The seed, which is random by default. In sim and vm, the seed determines the whole run. Elsewhere "
+        "it determines the schedule of faults, but not the exact timing.",
+    ),
+]
+_DirectoryFlag = Annotated[
+    Path | None,
+    Flag(metavar="DIR", group=Group.OUTPUT, help="Save the run in this directory instead of STORE/NAME/TIME."),
+]
+_JsonFlag = Annotated[bool, Flag("--json", group=Group.OUTPUT, help="Print only the results, as one JSON object.")]
+
 
 @with_parameters(option_parameters())
 def run_command(
     options: dict[str, Any],
     *,
     compose: ComposeFlag = None,
-    scenario: Annotated[
-        Path | None,
-        Flag(metavar="FILE", help="Instead of random faults, repeat the scenario in this file until a round fails."),
-    ] = None,
-    seed: Annotated[int | None, Flag(help="The random seed; chosen at random by default.")] = None,
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
-    directory: Annotated[Path | None, Flag(help="Save the run in this directory instead of STORE/NAME/TIME.")] = None,
-    json: Annotated[bool, Flag("--json", help="Print only the results, as one JSON object.")] = False,
+    scenario: _ScenarioFlag = None,
+    seed: _SeedFlag = None,
+    store: StoreFlag = Path("store"),
+    directory: _DirectoryFlag = None,
+    json: _JsonFlag = False,
 ) -> None:
     """Run one test: start a cluster, inject faults while clients run a workload, and check the history.
 
-    Exits with 0 if every check passes (valid), 1 if any fails (invalid), 2 if the result is unknown.
+        splitbrain run --env sim --time-limit 10 --seed 7
+        splitbrain run --system kv_adapter.py --env local --nodes 3 --nemesis explore
+
+    Exits with 0 if every check passes (valid), with 1 if a check fails (invalid), and with 2 if the verdict is unknown.
+
+    With --nemesis explore, the seed's profile may change --rate, --concurrency and --time-limit, unless you give them.
+
+    The run's directory in the store holds the history, the results and each node's log. The link STORE/latest points to
+    the run that finished last.
+
+    If you repeat --nemesis or --tuning, the values add up. Any other repeated option except --compose takes its last
+    value, and a notice says so.
     """
     steps = None
     given = select_given(options)

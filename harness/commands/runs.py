@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.commands.console.parameters import Flag, StoreFlag
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs.times import parse_time
 
@@ -16,25 +16,68 @@ if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fa
     from splitbrain.harness.stored_runs.row import Row
 
 
+_VerdictFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="OUTCOMES",
+        help="List only runs with these outcomes, separated by commas: valid, invalid, unknown, inconclusive, "
+        "crash, interrupted or incomplete. The causes of a crash work too: 'out of time', 'out of memory' "
+        "and refused.",
+    ),
+]
+_CampaignFlag = Annotated[
+    str | None, Flag(metavar="NAME", help="List only the runs of the campaign whose directory has this name.")
+]
+_CellFlag = Annotated[
+    list[str] | None,
+    Flag(
+        metavar="TEXT",
+        help="List only runs whose options contain this text, such as nemesis=kill. Repeat the option to require "
+        "several texts.",
+    ),
+]
+_SignatureFlag = Annotated[
+    str | None, Flag(metavar="TEXT", help="List only runs with a failure whose signature contains this text.")
+]
+_VersionFlag = Annotated[
+    str | None, Flag(metavar="VERSION", help="List only the runs that this version of splitbrain has made.")
+]
+_SinceFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="TIME",
+        help="List only runs that started since this time: 2026-01-31, 2026-01-31T08:00, or an age such as 30min, "
+        "12h, 3d or 2w.",
+    ),
+]
+_UntilFlag = Annotated[
+    str | None,
+    Flag(metavar="TIME", help="List only runs that started before this time, which is written as for --since."),
+]
+_ReindexFlag = Annotated[
+    bool, Flag("--reindex", help="Rebuild the store's index, catalogue.sqlite, from the directories of the runs.")
+]
+
+
 def runs_command(
-    verdict: Annotated[
-        str | None, Flag(help="Filter by verdict or crash cause, such as 'invalid,out of time'.")
-    ] = None,
-    campaign: Annotated[str | None, Flag(help="Filter by the name of the campaign's directory.")] = None,
-    env: Annotated[str | None, Flag(help="Filter by environment.")] = None,
-    cell: Annotated[list[str] | None, Flag(help="Filter by option, such as nemesis=kill; repeatable.")] = None,
-    signature: Annotated[str | None, Flag(help="Filter by a substring of the failure's signature.")] = None,
-    version: Annotated[str | None, Flag(help="Filter by splitbrain version.")] = None,
-    since: Annotated[
-        str | None, Flag(help="Only runs started since this time: 2026-01-31, 2026-01-31T08:00, or an age such as 12h.")
-    ] = None,
-    until: Annotated[str | None, Flag(help="Only runs started before this time; same format as --since.")] = None,
+    verdict: _VerdictFlag = None,
+    campaign: _CampaignFlag = None,
+    env: Annotated[str | None, Flag(metavar="ENV", help="List only the runs in this environment.")] = None,
+    cell: _CellFlag = None,
+    signature: _SignatureFlag = None,
+    version: _VersionFlag = None,
+    since: _SinceFlag = None,
+    until: _UntilFlag = None,
     limit: Annotated[int, Flag(min=1, max=1_000_000_000, help="The maximum number of runs to list.")] = 50,
-    reindex: Annotated[bool, Flag("--reindex", help="Rebuild the catalogue from the directories.")] = False,
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    reindex: _ReindexFlag = False,
+    store: StoreFlag = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
-    """List runs, the newest first."""
+    """List the stored runs, the newest first.
+
+    splitbrain runs
+    splitbrain runs --verdict invalid --since 12h
+    """
     from splitbrain.harness.environments import ENVIRONMENTS
     from splitbrain.harness.stored_runs.catalogue import Filter, open_catalogue
     from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome

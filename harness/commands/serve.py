@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Annotated
 
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.commands.console.parameters import Flag, StoreFlag
 from splitbrain.harness.errors import UsageError
 
 _ADDRESS = "127.0.0.1"
@@ -18,13 +18,18 @@ _SHUTDOWN_TIMEOUT_S = 2
 
 
 def serve_command(
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
-    port: Annotated[int, Flag(min=0, max=65535, help="The port on 127.0.0.1; 0 picks a free port.")] = 8080,
-    open_page: Annotated[bool, Flag("--open", help="Open the list in a browser.")] = False,
+    store: StoreFlag = Path("store"),
+    port: Annotated[
+        int, Flag(min=0, max=65535, metavar="PORT", help="The port on 127.0.0.1. With 0, the server picks a free port.")
+    ] = 8080,
+    open_page: Annotated[bool, Flag("--open", help="Open the web interface in a browser.")] = False,
 ) -> None:
-    """Serve a web interface to runs and campaigns, including those in progress. Listens on 127.0.0.1 only.
+    """Serve a web interface to the stored runs and campaigns, including runs in progress. Press Ctrl-C to stop it.
 
-    The server never writes to the store. Press Ctrl-C to stop it.
+        splitbrain serve --open
+
+    The command needs the extra splitbrain[report]. The server listens only on 127.0.0.1, never writes to the store, and
+    reads nothing outside the store, so it is safe to browse a store from an untrusted source.
     """
     if not store.is_dir():
         raise UsageError(f"--store {store}: no such directory")

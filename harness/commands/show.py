@@ -7,20 +7,31 @@ from typing import Annotated
 
 from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import DEFINITION, RESULTS
 
 
 def show_command(
-    run: Annotated[str, Argument(help="A run or a campaign, by path or by name in the store.")],
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    run: Annotated[
+        str,
+        Argument(
+            help="A run or a campaign, by its path or its name in the store. A plan's name or file stands for the "
+            "plan's newest campaign, and night/000-4 for the run of cell 0 with seed 4 in the newest campaign of "
+            "the plan night."
+        ),
+    ],
+    store: StoreFlag = Path("store"),
     timeline: Annotated[
         bool, Flag("--timeline", help="Print the run's faults, events and log lines, merged in the order of time.")
     ] = False,
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
-    """Show a summary or the timeline of one run, or the report of a campaign."""
+    """Show a run's verdict, faults and latency, with the command that repeats the run. For a campaign, show its report.
+
+    splitbrain show store/latest
+    splitbrain show store/latest --timeline
+    """
     from splitbrain.harness.report.stored_runs import render_run_details
     from splitbrain.harness.stored_runs.run import read_results
     from splitbrain.harness.stored_runs.verification import read_run_row

@@ -19,6 +19,7 @@ from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.definition import options as options_table
 from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
@@ -49,6 +50,16 @@ _CLIENTS = 6
 """Enough clients that several write to the same key."""
 _NAME_WIDTH = 10
 
+_EnvFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="ENV",
+        group=Group.COMMON,
+        help="Where nodes run: local, docker, ssh, attach, or sim for a Python program. With auto, splitbrain "
+        "prefers local, unless the system has its own image or is a Compose project.",
+    ),
+]
+
 
 class _Outcome(NamedTuple):
     """What a smoke test has found."""
@@ -65,9 +76,12 @@ def _select_shared_parameters() -> Mapping[str, Parameter]:
     shared = {name: parameter for name, parameter in option_parameters().items() if name not in _EXCLUDED_OPTIONS}
     return {
         **shared,
+        "env": shared["env"].replace(annotation=_EnvFlag),
         "nodes": shared["nodes"].replace(default=_NODES),
         "fail_fast": shared["fail_fast"].replace(
-            annotation=Annotated[bool, Flag(old="It has no effect on a smoke test: leave it out.")]
+            annotation=Annotated[
+                bool, Flag(group=Group.REPRODUCTION, old="It has no effect on a smoke test: leave it out.")
+            ]
         ),
     }
 
@@ -77,16 +91,29 @@ def try_command(
     options: dict[str, Any],
     *,
     system: Annotated[
-        str | None, Argument(help="The adapter, as kv.py or package.module:Class.", metavar="[SYSTEM]")
+        str | None,
+        Argument(
+            metavar="[SYSTEM]",
+            help="Your adapter, as kv.py or package.module:Class, or a name from `splitbrain systems`.",
+        ),
     ] = None,
     compose: ComposeFlag = None,
-    json: Annotated[bool, Flag("--json", help="Print only the findings, as one JSON object.")] = False,
+    json: Annotated[
+        bool, Flag("--json", group=Group.OUTPUT, help="Print only the findings, as one JSON object.")
+    ] = False,
 ) -> None:
-    """Smoke-test a system adapter: check that its nodes start, serve clients, and can have faults injected.
+    """Smoke-test an adapter or a Compose project: check that its nodes start, serve clients and accept faults.
 
-    With --compose, also print the complete section x-splitbrain. For that, the file needs only the key `nodes`.
+        splitbrain try kv_adapter.py
+        splitbrain try --compose docker-compose.yml
 
-    Exits with 0 if all steps pass, 1 if a step fails, 2 if a step was skipped.
+    If a step fails, the command keeps the nodes' logs and the clients' history, and prints their paths. A node that
+    listens on the wrong port looks as if it is still starting, so a short --startup-timeout finds such mistakes sooner.
+
+    With --compose, the command also prints the complete section x-splitbrain. For that, the section needs only the key
+    `nodes`.
+
+    Exits with 0 if all steps pass, with 1 if a step fails, and with 2 if a step was skipped.
     """
     if (system := choose_system(system, compose)) is None:
         raise UsageError("Missing argument 'SYSTEM': name an adapter such as kv.py, or give --compose FILE")
@@ -228,7 +255,7 @@ def _run_in_scratch_directory(
 
 
 def _find_misspelled_names(system: type[System]) -> dict[str, str]:
-    """Return the adapter's own attributes that resemble one of `System` which it leaves unset, each with that one."""
+    """Return the adapter's own attributes that look like misspellings, each with the unset attribute of `System`."""
     import difflib
 
     unset = [name for name in dir(System) if name[0] != "_" and getattr(system, name) == getattr(System, name)]
@@ -260,7 +287,7 @@ def _choose_environment(name: str, system: type[System]) -> str:
     if name == SimEnvironment.name and has_built_in_nodes(system):
         raise UsageError(f"--env sim: the simulator does not run the command of {system.name}; use local or docker")
     if unwrap(name) != name:
-        raise UsageError(f"--env {name} only encloses whole runs; try the adapter with --env {unwrap(name)}")
+        raise UsageError(f"--env {name} can execute only whole runs; try the adapter with --env {unwrap(name)}")
     if name != AUTO:
         return choose(name)[0]
     candidates = ("docker", "local") if system.image or system.list_fixed_nodes() else ("local", "docker")

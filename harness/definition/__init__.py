@@ -1,6 +1,7 @@
 """What a test is, and how the user's options become one.
 
 options         the table of all options, for flags, plans and pytest markers
+groups          the headings under which the help lists options
 scenario_file   the steps and options in a scenario file
 builder         turns options into a test
 client_probe    asks a client process what it offers, for the builder

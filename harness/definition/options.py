@@ -1,8 +1,8 @@
 """The options of a test. Command-line flags, plan keys, pytest markers and validation are all derived from this table.
 
-To add an option, add a line to `OptionalSettings` and read it from the `Test` where it is needed. To add a timeout that
-an adapter may set too, add a line to `Timeouts` and the attribute to `System`. Either is then stored with tests and
-campaigns, and appears in the command that repeats a run.
+To add an option, add a field to `OptionalSettings`, with its `group` in the help, and read it from the `Test` where it
+is needed. To add a timeout that an adapter may set too, add a field to `Timeouts` and the attribute to `System`. The
+new option or timeout is then stored with tests and campaigns, and appears in the command that repeats a run.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.clients.base import split_command
 from splitbrain.harness.definition import revisions
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.clock_modes import CLOCKS
 from splitbrain.harness.errors import UsageError
@@ -45,12 +46,14 @@ MIN_INTERVAL_S: Final = 1e-3
 
 MIXED: Final = "mixed"
 MIXED_RATES: Final = (10.0, 30.0, 100.0)
-"""Low rates find most bugs for less CPU time, but some bugs show only at high ones."""
+"""Low rates find most bugs for less CPU time, but some bugs show only at high rates."""
 
 
 class Option(msgspec.Struct, frozen=True):
     """The declaration of one option: its help text and its valid values.
 
+    - `group`: the heading under which `--help` lists the option.
+    - `metavar`: what stands for the value in `--help`, as in `--interval SECONDS`; by default `N` for an integer.
     - `axis`: whether a campaign may give it several values, which are separated by commas.
     - `has_commas`: whether a single value may contain commas, which then do not separate values.
     - `environments`: where it applies; everywhere if none is listed.
@@ -62,6 +65,8 @@ class Option(msgspec.Struct, frozen=True):
     """
 
     help: str
+    group: Group = Group.OTHER
+    metavar: str | None = None
     axis: bool = False
     has_commas: bool = False
     environments: tuple[str, ...] = ()
@@ -165,40 +170,41 @@ def _validate_closing_faults(text: str) -> None:
 REAL_ENVIRONMENTS: Final = ("docker", "local", "ssh", "vm")
 
 
-_HOSTS_HELP: Final = (
-    "The hosts, as a file or a comma-separated list. "
-    "An entry is n1=user@host:port for ssh, or n1=container:NAME for attach"
-)
-
-
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The options that a `Test` stores unchanged. A setting at its default is omitted from generated command lines."""
 
     system: Annotated[
         CodeName,
         Option(
-            "The system to test: a name from `splitbrain systems`, or an adapter given as kv.py or "
-            "package.module:Class",
+            "The system to test: a name from `splitbrain systems`, or your adapter, as kv.py or package.module:Class",
             axis=True,
             parse=SYSTEMS.require,
+            metavar="SYSTEM",
+            group=Group.COMMON,
         ),
     ] = "raft"
     mutant: Annotated[
         Word | None,
         Option(
-            "A deliberate bug to enable on every node, such as Q1; see `splitbrain mutants`",
+            "A deliberate bug to enable in every node of the built-in Raft, such as Q1. `splitbrain mutants` lists "
+            "the bugs",
             axis=True,
             choices=tuple(MUTANTS),
+            metavar="NAME",
+            group=Group.SYSTEM,
         ),
     ] = None
     tuning: Annotated[
         str | None,
         Option(
-            "Settings of every node, such as snapshot-entries=100,reads=lease. The value random chooses settings for "
-            "the built-in Raft, or for an adapter that implements System.draw_tuning",
+            "Settings for every node, such as snapshot-entries=100,reads=lease. `splitbrain systems` lists the "
+            "settings of the built-in systems. With the value random, the seed chooses the settings, for the built-in "
+            "Raft or for an adapter that implements System.draw_tuning",
             axis=True,
             has_commas=True,
             parse=_validate_tuning,
+            metavar="SETTINGS",
+            group=Group.SYSTEM,
         ),
     ] = None
     clock: Annotated[
@@ -206,31 +212,73 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         Option(
             "How clock faults work. With node, they skew the wall clock, or the built-in Raft's internal clock. With "
             "monotonic, they also change the rate of the monotonic clock. With libfaketime, that library shifts the "
-            "wall clock. Choices",
+            "wall clock",
             axis=True,
             environments=REAL_ENVIRONMENTS,
             choices=CLOCKS,
+            metavar="MODE",
+            group=Group.FAULTS,
         ),
     ] = "node"
     base_image: Annotated[
-        str | None, Option("The base image for node images", environments=("docker",), is_sensitive=True)
+        str | None,
+        Option(
+            "The image on which the nodes' image is built, which must be a Debian image with Python. The variable "
+            "SPLITBRAIN_BASE_IMAGE sets the default",
+            environments=("docker",),
+            is_sensitive=True,
+            metavar="IMAGE",
+            group=Group.HOSTS,
+        ),
     ] = None
     subnet: Annotated[
         str | None,
-        Option("The network of the nodes, such as 10.213.7.0/24", environments=("docker",), is_sensitive=True),
+        Option(
+            "The subnet of the nodes' network, such as 10.213.7.0/24. By default, splitbrain picks an unused subnet",
+            environments=("docker",),
+            is_sensitive=True,
+            metavar="CIDR",
+            group=Group.HOSTS,
+        ),
     ] = None
     hosts: Annotated[
         str | None,
-        Option(_HOSTS_HELP, environments=("attach", "ssh")),
+        Option(
+            "The existing machines or containers to use as nodes, as a comma-separated list, or as a file with one "
+            "entry on each line. An entry is n1=user@host:port for ssh, or n1=container:NAME for attach",
+            environments=("attach", "ssh"),
+            metavar="HOSTS",
+            group=Group.HOSTS,
+        ),
     ] = None
     identity: Annotated[
-        str | None, Option("The private key to log in with", environments=("ssh",), is_sensitive=True)
+        str | None,
+        Option(
+            "The private key to log in with, in place of the keys in ~/.ssh. The keys of ssh-agent are still tried",
+            environments=("ssh",),
+            is_sensitive=True,
+            metavar="FILE",
+            group=Group.HOSTS,
+        ),
     ] = None
     known_hosts: Annotated[
-        str | None, Option("An additional known_hosts file", environments=("ssh",), is_sensitive=True)
+        str | None,
+        Option(
+            "A known_hosts file to use in addition to ~/.ssh/known_hosts and /etc/ssh/ssh_known_hosts",
+            environments=("ssh",),
+            is_sensitive=True,
+            metavar="FILE",
+            group=Group.HOSTS,
+        ),
     ] = None
     accept_unknown_hosts: Annotated[
-        bool, Option("Accept unknown host keys", environments=("ssh",), is_sensitive=True)
+        bool,
+        Option(
+            "Accept a host whose key is in no known_hosts file. A key that has changed or was revoked is still refused",
+            environments=("ssh",),
+            is_sensitive=True,
+            group=Group.HOSTS,
+        ),
     ] = False
 
     @property
@@ -259,43 +307,58 @@ class OptionalSettings:
     fail_fast: Annotated[
         bool | UnsetType,
         Option(
-            "Stop the workload at the first violation, then heal the faults, do the final reads and check as usual. "
-            "It sees only wrong replies, crashes and, in the simulator, violated invariants"
+            "End the workload at the first violation, and then heal the faults, do the final reads and check the "
+            "history as usual. While the run is in progress, splitbrain notices only wrong replies, crashes and, in "
+            "the simulator, violated invariants. A run that has ended early cannot pass the gate, even if a baseline "
+            "accepts its failure",
+            group=Group.REPRODUCTION,
         ),
     ]
     drop_data: Annotated[
-        bool | UnsetType, Option("Delete the nodes' data directories after the run; their logs are kept")
+        bool | UnsetType,
+        Option("Delete the nodes' data directories after the run. The nodes' logs are kept", group=Group.OUTPUT),
     ]
     client: Annotated[
         str | UnsetType,
         Option(
-            "A program in any language, with its arguments, that replaces the system's client",
+            "A client program in any language, with its arguments, to use in place of the system's own client",
             parse=split_command,
             is_sensitive=True,
+            metavar="COMMAND",
+            group=Group.SYSTEM,
         ),
     ]
     preload: Annotated[
         int | UnsetType,
         Option(
-            "Number of keys to write before the first fault; all are read at the end. By default none, except in "
-            "some runs of explore",
+            "The number of keys to write before the first fault. The run reads all of these keys at its end. By "
+            "default, only some runs of explore preload keys",
             minimum=0,
             maximum=MAX_PRELOAD,
+            group=Group.SYSTEM,
         ),
     ]
     look_for: Annotated[
         str | UnsetType,
         Option(
-            "The signature of a failure, such as 'linearizable: lost write', or just its check. The run continues "
-            "past other failures where it can, and reports this one first"
+            "The failure to look for, so that a frequent bug does not hide a rare bug. Give a signature, such as "
+            "'linearizable: lost write', or only the name of its check. The run continues past other failures where "
+            "it can, and reports this failure first. Any other failure still makes the run invalid",
+            metavar="SIGNATURE",
+            group=Group.REPRODUCTION,
         ),
     ]
     closing_faults: Annotated[
         str | UnsetType,
         Option(
-            "Faults with which the run looks at every copy in the end, such as transfer,restart: it reads the keys "
-            "under each leader, restarts all nodes, and reads again. Explore always adds the faults that it may inject",
+            "Faults to inject at the end of the run in order to read every node's copy of the data, such as "
+            "transfer,restart. With transfer, pause, partition or kill, the run changes the leader and reads the keys "
+            "under each leader. With restart, it restarts all nodes and reads the keys again. With clock, it skews "
+            "the clocks for that restart, if --nemesis has clock too. A run of explore adds the faults that it may "
+            "inject to this list",
             parse=_validate_closing_faults,
+            metavar="FAULTS",
+            group=Group.FAULTS,
         ),
     ]
 
@@ -325,8 +388,9 @@ def _find_scalar_type(annotation: object) -> type:
 def _derive_fields() -> Iterator[tuple[str, tuple[object, object]]]:
     """Yield a field of `Options` for each timeout and optional setting. It is None or False unless it is given."""
     for name, hint in get_type_hints(Timeouts, include_extras=True).items():
-        text = f"{get_args(hint)[1]}; by default {getattr(DEFAULT_TIMEOUTS, name):g}, or as the adapter sets"
-        yield name, (Annotated[float | None, Option(text)], None)
+        default = getattr(DEFAULT_TIMEOUTS, name)
+        text = f"{get_args(hint)[1]}. The default is {default:g}, unless the adapter sets {name}_s"
+        yield name, (Annotated[float | None, Option(text, Group.TIMEOUTS, "SECONDS")], None)
     for name, hint in get_type_hints(OptionalSettings, include_extras=True).items():
         kind = _find_scalar_type(hint)
         option = get_args(hint)[-1]
@@ -340,67 +404,106 @@ OPTIONAL_SETTINGS: Final = tuple(OptionalSettings.__annotations__)
 class Options(Settings, frozen=True, kw_only=True):
     """All options of a test as the user specifies them, except the seed."""
 
-    env: Annotated[str, Option("Where nodes run", axis=True, choices=(AUTO, *ENVIRONMENTS))] = AUTO
+    env: Annotated[
+        str,
+        Option(
+            "Where nodes run: docker (containers), local (processes in network namespaces), sim (the deterministic "
+            "simulator), vm (a deterministic virtual machine), ssh (existing machines) or attach (running "
+            "containers). With auto, splitbrain takes the first of docker, local and sim that works here",
+            axis=True,
+            choices=(AUTO, *ENVIRONMENTS),
+            metavar="ENV",
+            group=Group.COMMON,
+        ),
+    ] = AUTO
     nodes: Annotated[
         int,
-        Option("Number of nodes; attach and ssh use one per host in --hosts", axis=True, minimum=1, maximum=MAX_NODES),
+        Option(
+            "The number of nodes. With ssh and attach, there is one node for each entry of --hosts",
+            axis=True,
+            minimum=1,
+            maximum=MAX_NODES,
+            group=Group.COMMON,
+        ),
     ] = 5
     workload: Annotated[
         str | None,
         Option(
-            "The workload: a name from `splitbrain workloads`, or a custom class; by default the first that the "
-            "system supports",
+            "What the clients do: a name from `splitbrain workloads`, or your own class, as file.py[:Class]. The "
+            "default is the first workload that the system supports",
             axis=True,
             parse=WORKLOADS.require,
+            metavar="WORKLOAD",
+            group=Group.COMMON,
         ),
     ] = None
     nemesis: Annotated[
         str | None,
         Option(
-            "Faults, such as partition:one-way,clock:offset=2s,kill:leader:interval=9; or all, or none; or "
-            "explore, with which each seed looks for another class of bugs. By default "
-            f"those of {DEFAULT} that the system allows",
+            "The faults to inject, such as partition:one-way,kill:leader, or all, or none. `splitbrain nemesis` lists "
+            f"the faults. With explore, each seed looks for a different class of bugs. The default is {DEFAULT}, "
+            "without the faults that the system does not allow",
             axis=True,
             has_commas=True,
             parse=_validate_nemesis,
+            metavar="FAULTS",
+            group=Group.COMMON,
         ),
     ] = None
     concurrency: Annotated[
         str | int,
         Option(
-            "Number of concurrent clients, such as 10, or 4n for four per node; 2n always gives at least six",
+            "The number of concurrent clients, such as 10, or 4n for four clients per node. The value 2n always gives "
+            "at least six clients",
             axis=True,
             parse=parse_concurrency,
+            metavar="N",
+            group=Group.SYSTEM,
         ),
     ] = PER_NODE
     rate: Annotated[
         float | str,
         Option(
-            "Total operations per second; mixed picks 10, 30 or 100 at random for each run",
+            "The number of operations per second, for all clients together. With the value mixed, the seed picks 10, "
+            "30 or 100",
             axis=True,
             maximum=MAX_RATE,
             word=MIXED,
+            metavar="RATE",
+            group=Group.SYSTEM,
         ),
     ] = 200.0
     interval: Annotated[
         float,
         Option(
-            "Pace of the faults, in seconds. With 10, each fault recurs about every 5 to 20 s, depending on its kind",
+            "The pace of the faults. With 10, each fault recurs about every 5 to 20 s, depending on its kind",
             axis=True,
             minimum=MIN_INTERVAL_S,
             maximum=MAX_SECONDS,
+            metavar="SECONDS",
+            group=Group.COMMON,
         ),
     ] = 5.0
-    time_limit: Annotated[float, Option("Seconds of operations and faults", maximum=MAX_SECONDS)] = 30.0
+    time_limit: Annotated[
+        float,
+        Option(
+            "For how long clients work while faults are injected",
+            maximum=MAX_SECONDS,
+            metavar="SECONDS",
+            group=Group.COMMON,
+        ),
+    ] = 30.0
     declare(vars(), DERIVED_FIELDS)
     revision: Annotated[
         int | None,
         Option(
-            f"The revision of the harness's behaviour, from {revisions.FIRST} to {revisions.LATEST}; an old seed needs "
-            "that of its run",
+            f"The revision of splitbrain's behaviour, from {revisions.FIRST} to {revisions.LATEST}. A seed repeats a "
+            "simulated run only in the revision of that run. The default is the latest revision, except that the "
+            f"simulated Raft gets revision {revisions.FIRST} unless the run has explore, --preload or --closing-faults",
             axis=True,
             minimum=revisions.FIRST,
             maximum=revisions.LATEST,
+            group=Group.REPRODUCTION,
         ),
     ] = None
     if TYPE_CHECKING:  # one of the declared fields

@@ -58,12 +58,33 @@ class FileCheck(NamedTuple):
 
 
 def check_command(
-    paths: Annotated[list[Path], Argument(help="History files, their directories, or - for standard input.")],
+    paths: Annotated[
+        list[Path],
+        Argument(
+            help="History files, the directories of runs or of Jepsen tests, or - for standard input. Files may be "
+            "compressed with gzip, or with zstd if the module zstandard is installed."
+        ),
+    ],
     flags: CheckFlags,
     workload: WorkloadFlag = None,
     system: SystemFlag = None,
 ) -> None:
-    """Decide whether recorded histories are linearizable. Exits 0 valid, 1 invalid, 2 unknown, 254 bad input."""
+    """Check whether recorded histories are linearizable, or keep another promise. A history may come from splitbrain,
+    from Jepsen, or from the logs of your own clients.
+
+        splitbrain check store/latest
+        splitbrain check history.edn --model cas-register
+
+    Exits with 0 if all histories are valid, with 1 if a history is invalid, and with 2 if a verdict is unknown. Exits
+    with 254 if a file cannot be read, or if its verdict would depend on a guess; the message then names the option to
+    add. Among several files, such a file gets the verdict `error`.
+
+    With --json, the list `files` has an object for each file, with `path`, `verdict`, `reason`, `model`, `guessed`,
+    `engine`, `seconds` and `operations`. Where they apply, the object also has `note`, `consistency`, `unfinished` (for
+    --explain), `linearization`, and `failures`, each with `rule`, `reason` and `detail`. For transactions, it has
+    `isolation`, `strongest`, `undecided` and `anomalies`. With --invariants, the list is named `runs`, and its objects
+    have `path`, `verdict`, `reason` and `details`.
+    """
     reject_unused_options(flags, workload, system)
     if flags.invariants:
         from splitbrain.harness.commands.check.traces import check_traces

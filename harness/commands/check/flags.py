@@ -1,6 +1,6 @@
 """The options that `check` and `report` share, and their validation.
 
-The file of `--mapping` holds those options that say how to read a history. Its keys are their names.
+The file of `--mapping` holds the options that say how to read a history. Its keys are the options' names.
 """
 
 import dataclasses
@@ -25,6 +25,7 @@ from splitbrain.checkers.inference.updates import MEANINGS
 from splitbrain.checkers.linearizability.dispatch import ENGINES
 from splitbrain.checkers.models.properties import CONSISTENCIES, RELAXATIONS
 from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
 
 Choice = TypeVar("Choice", bound=str)
@@ -38,108 +39,299 @@ MAX_BYTES = 1 << 20
 class CheckFlags:
     """The options as they were typed."""
 
-    model: Annotated[str, Flag(help="The model to check against; auto infers it from the operations.")] = AUTO
+    model: Annotated[
+        str,
+        Flag(
+            metavar="MODEL",
+            group=Group.CHECK,
+            help="The model to check against, such as register, cas-register, kv, set, queue, lock or list-append. "
+            "With auto, splitbrain infers the model from the operations.",
+        ),
+    ] = AUTO
     isolation: Annotated[
-        str | None, Flag(help="Isolation level of transactions; default: the run's own, or else strict-serializable.")
+        str | None,
+        Flag(
+            metavar="LEVEL",
+            group=Group.CHECK,
+            help="The isolation level of transactions, by its name in Elle, such as serializable, snapshot-isolation "
+            "or read-committed. The default is the level that the run was checked at, or else "
+            "strict-serializable.",
+        ),
     ] = None
     consistency: Annotated[
         str | None,
         Flag(
-            help="linearizable or eventual. With eventual, only final reads must be up to date. "
-            "For watches: redelivers, session-scans, or both with a comma."
+            metavar="PROMISE",
+            group=Group.CHECK,
+            help="What the system promises: linearizable, or eventual, with which only the final reads must be up to "
+            "date. For watches, give redelivers, session-scans, or both with a comma.",
         ),
     ] = None
-    negative_balances: Annotated[bool, Flag(help="Let the accounts of a bank be overdrawn.")] = False
-    form: Annotated[str, Flag("--format", "jsonl, json, csv, edn, history-txt or jepsen-log; auto detects it.")] = AUTO
+    negative_balances: Annotated[
+        bool, Flag(group=Group.CHECK_DETAILS, help="Let the accounts of a bank be overdrawn.")
+    ] = False
+    form: Annotated[
+        str,
+        Flag(
+            "--format",
+            metavar="FORMAT",
+            group=Group.CHECK,
+            help="The format of the file: jsonl, json, csv, edn, history-txt or jepsen-log. With auto, splitbrain "
+            "detects the format from the content.",
+        ),
+    ] = AUTO
     init: Annotated[
         str,
         Flag(
-            help="The initial value of every key, as JSON or EDN. A map gives each key its own value. "
-            "The word unknown allows any initial value."
+            metavar="VALUE",
+            group=Group.CHECK,
+            help="The initial value of every key, as JSON or EDN. A map gives each key its own value, and leaves the "
+            "other keys empty. The word unknown lets each key start with any value, in kv and in the models of "
+            "single registers.",
         ),
     ] = "null"
     failed_cas: Annotated[
         str,
         Flag(
-            help="How to treat a failed compare-and-set: observe (it shows that the register did not hold the "
-            "expected value) or ignore. With auto, the file's format decides."
+            metavar="MODE",
+            group=Group.FORMAT,
+            help="What a failed compare-and-set means: observe (it shows that the register did not hold the expected "
+            "value) or ignore. With auto, the format decides. In jsonl, json and csv, a failed cas is an "
+            "observation if it has the field `actual`, or the error or status `mismatch`. In edn and "
+            "history-txt, it is ignored. In jepsen-log, it is an observation only in a line without an error "
+            "that begins like `INFO jepsen.util -`, as Jepsen's lines did in 2015.",
         ),
     ] = AUTO
     nil_read: Annotated[
-        str, Flag(help="What a read of nil means: value (the register was empty) or unknown (it matches any state).")
+        str,
+        Flag(
+            metavar="MODE",
+            group=Group.FORMAT,
+            help="What a read of nil means: value (the register was empty) or unknown (it matches any state).",
+        ),
     ] = "value"
     keyed: Annotated[
-        str, Flag(help="Whether values are [key value] pairs, as in Jepsen tests with several keys: yes, no or auto.")
+        str,
+        Flag(
+            metavar="MODE",
+            group=Group.FORMAT,
+            help="Whether each value is [key value], as in Jepsen tests with several keys: yes or no. With auto, the "
+            "invocations of the reads decide.",
+        ),
     ] = AUTO
     order: Annotated[
         str,
-        Flag(help="Event order: file (by index or line) or time (by timestamp); auto uses time for concatenated logs."),
+        Flag(
+            metavar="MODE",
+            group=Group.FORMAT,
+            help="How to order the events: file (by index, or else by line) or time (by timestamp). With auto, the "
+            "order of the file counts, unless the file seems to join the logs of several processes. If the "
+            "timestamps contradict the lines in another way, auto checks both orders, and gives no verdict if "
+            "the results differ. Beware that clock skew between machines can make a correct system look wrong.",
+        ),
     ] = AUTO
     fields: Annotated[
         Several,
         Flag(
             "--field",
-            "What a field of your log means, as ROLE=FIELD: result=got says that the field got holds the result. "
-            "Other examples: f=Input.Op (the operation's name, in a nested field); "
-            "key=bucket,name and cas=old,new (two fields each).",
+            metavar="STANDARD=NAME",
+            group=Group.MAPPING,
+            help="Say which field of your log holds a standard field, such as process, f, key, value, result, type, "
+            "start or end. For example, result=got says that the field `got` holds the result, and f=Input.Op or "
+            "key=args.0 names a nested field. With key=bucket,name, two fields together are the key. With "
+            "cas=old,new, two fields hold the values of a cas. With result=got,swapped, the result of a cas is "
+            "in the second field. With id=request, that field matches each invocation with its completion.",
         ),
     ] = None
     renames: Annotated[
-        Several, Flag("--rename", "Rename an operation or an outcome, as OLD=NEW: fetch=read, 0=get, no=fail.")
+        Several,
+        Flag(
+            "--rename",
+            metavar="OLD=NEW",
+            group=Group.MAPPING,
+            help="Rename an operation, as in fetch=read or 0=get. With the new name invoke, ok, fail or info, rename "
+            "an outcome, as in no=fail.",
+        ),
     ] = None
     results: Annotated[
-        Several, Flag("--result", "Say what an update returns: put=previous means that put returns the previous value.")
+        Several,
+        Flag(
+            "--result",
+            metavar="NAME=MEANING",
+            group=Group.MAPPING,
+            help="Say what an update returns, as in put=previous. The meanings are previous (the value before the "
+            "update), current (the value afterwards), absent (true if the key or element did not exist before), "
+            "present (true if it did exist), size (the length or the number of elements afterwards), status "
+            "(whether the update took effect) and ignore (something that cannot be checked, such as an ID). Most "
+            "meanings need the general search, which is slower.",
+        ),
     ] = None
-    empty: Annotated[str | None, Flag(help="The value that stands for an empty queue or a missing key.")] = None
-    ignore: Annotated[Several, Flag(help="Fields of your log to ignore, separated by commas.")] = None
+    empty: Annotated[
+        str | None,
+        Flag(
+            metavar="VALUE",
+            group=Group.MAPPING,
+            help="The value that your system returns for an empty queue or a missing key, such as -1, if it is not "
+            "null. Writing this value then deletes a register.",
+        ),
+    ] = None
+    ignore: Annotated[
+        Several,
+        Flag(
+            metavar="NAMES",
+            group=Group.MAPPING,
+            help="Fields of your log that do not matter, separated by commas. A valid verdict says nothing about "
+            "ignored fields.",
+        ),
+    ] = None
     strict: Annotated[
-        bool, Flag(help="Reject a log with a field whose meaning is unknown, unless --ignore lists that field.")
+        bool,
+        Flag(
+            group=Group.MAPPING,
+            help="Reject a log with a field whose meaning is unknown, unless --ignore lists that field. Use this "
+            "option in CI.",
+        ),
     ] = False
     numbers: Annotated[
-        str, Flag(help="How to compare numbers in CSV cells: numeric (1.1 equals 1.10) or text (they differ).")
+        str,
+        Flag(
+            metavar="MODE",
+            group=Group.FORMAT,
+            help="How to compare numbers in CSV cells: numeric (1.1 equals 1.10) or text (they differ). With auto, "
+            "the command asks you to choose if the verdict depends on the choice.",
+        ),
     ] = AUTO
-    time_zone: Annotated[str | None, Flag(help="The zone of dates that have none, such as UTC or +02:00.")] = None
+    time_zone: Annotated[
+        str | None,
+        Flag(metavar="ZONE", group=Group.FORMAT, help="The time zone of dates that have none, such as UTC or +02:00."),
+    ] = None
     lease: Annotated[
         str | None,
-        Flag(help="The length of a lock's lease or a key's time to live, such as 10s, where the history has none."),
+        Flag(
+            metavar="LENGTH",
+            group=Group.LEASES,
+            help="The length of a lock's lease or of a key's time to live, such as 10s, if the history does not state "
+            "it. With 0, any lease may end at any time.",
+        ),
     ] = None
     lease_unit: Annotated[
-        str | None, Flag(help="The unit of a field such as ttl that holds the length of leases: h, m, s, ms, us or ns.")
+        str | None,
+        Flag(
+            metavar="UNIT",
+            group=Group.LEASES,
+            help="The unit of a field such as ttl that holds the length of leases: h, m, s, ms, us or ns.",
+        ),
     ] = None
     lease_margin: Annotated[
-        str | None, Flag(help="How much earlier a lease may end, such as 1s; default: 2% of its length.")
+        str | None,
+        Flag(
+            metavar="LENGTH",
+            group=Group.LEASES,
+            help="How much earlier a lease may end because clocks differ, such as 1s. The default is the margin of "
+            "the run, or else 2 % of the lease's length.",
+        ),
     ] = None
     time_unit: Annotated[
-        str | None, Flag(help="The unit of times that are plain numbers: s, ms, us or ns. Only leases need it.")
+        str | None,
+        Flag(
+            metavar="UNIT",
+            group=Group.LEASES,
+            help="The unit of times that are plain numbers: s, ms, us or ns. Only the check of leases needs the unit.",
+        ),
     ] = None
     mapping: Annotated[
         Path | None,
-        Flag(help="A TOML or JSON file that holds options for reading your log, such as --field and --rename."),
+        Flag(
+            metavar="FILE",
+            group=Group.CHECK,
+            help="A TOML or JSON file that says how to read your own log. Its keys are the names of options, without "
+            "the leading dashes: field, rename, result, ignore, strict, empty, numbers, format, failed-cas, "
+            "nil-read, keyed, order, time-zone, lease, lease-unit, lease-margin and time-unit. The command line "
+            "takes precedence.",
+        ),
     ] = None
     engine: Annotated[
         str,
         Flag(
+            metavar="ENGINE",
+            group=Group.CHECK_DETAILS,
             help="The algorithm that checks linearizability: auto, register (for registers with unique values), "
-            "search (for any model) or reference (the Wing-Gong search)."
+            "search (for any model) or reference (the Wing-Gong search).",
         ),
     ] = AUTO
-    time_limit: Annotated[float | None, Flag(help="Seconds per file, after which the verdict is unknown.")] = None
-    memory_limit: Annotated[int | None, Flag(help="Memory limit per file, in bytes.")] = None
-    max_line: Annotated[int, Flag(help="Maximum length of a line, in bytes.")] = DEFAULT_LIMITS.line_bytes
-    max_nesting: Annotated[int, Flag(help="Maximum nesting depth of a value.")] = DEFAULT_LIMITS.nesting
-    max_ratio: Annotated[int, Flag(help="Maximum compression ratio of a file.")] = DEFAULT_LIMITS.ratio
+    time_limit: Annotated[
+        float | None,
+        Flag(
+            metavar="SECONDS",
+            group=Group.CHECK,
+            help="The time for reading and checking each file, after which its verdict is unknown.",
+        ),
+    ] = None
+    memory_limit: Annotated[
+        int | None,
+        Flag(
+            metavar="BYTES",
+            group=Group.FILE_LIMITS,
+            help="The memory for checking each file, beyond which its verdict is unknown.",
+        ),
+    ] = None
+    max_line: Annotated[
+        int, Flag(metavar="BYTES", group=Group.FILE_LIMITS, help="Refuse a file that has a longer line.")
+    ] = DEFAULT_LIMITS.line_bytes
+    max_nesting: Annotated[
+        int, Flag(group=Group.FILE_LIMITS, help="Refuse a file whose values are nested more deeply.")
+    ] = DEFAULT_LIMITS.nesting
+    max_ratio: Annotated[
+        int, Flag(group=Group.FILE_LIMITS, help="Refuse a compressed file that expands by a larger factor.")
+    ] = DEFAULT_LIMITS.ratio
     all_keys: Annotated[
-        bool, Flag("--all", "Do not stop at the first violation: check every key, and show every anomaly.")
+        bool,
+        Flag(
+            "--all",
+            group=Group.CHECK,
+            help="Do not stop at the first violation: check every key, and show every anomaly.",
+        ),
     ] = False
-    explain: Annotated[bool, Flag(help="Say which indeterminate operations must have taken effect.")] = False
-    no_explain: Annotated[bool, Flag(old="It is the default: leave it out.")] = False
-    linearization: Annotated[bool, Flag(help="List the operations of a valid history in a legal order.")] = False
-    graph: Annotated[Path | None, Flag(help="Draw the first violation to this file, as SVG.")] = None
-    truncated_tail: Annotated[str, Flag(help="error or drop: how to treat an incomplete last line.")] = "error"
+    explain: Annotated[
+        bool,
+        Flag(
+            group=Group.CHECK_DETAILS,
+            help="For a valid history, say whether each indeterminate update must, may or cannot have taken effect. "
+            "This does not work for transactions or leases.",
+        ),
+    ] = False
+    no_explain: Annotated[bool, Flag(old="It is the default: leave it out.", group=Group.CHECK_DETAILS)] = False
+    linearization: Annotated[
+        bool,
+        Flag(
+            group=Group.CHECK_DETAILS,
+            help="List the operations of a valid history in a legal order, except for operations that had no effect "
+            "and revealed nothing.",
+        ),
+    ] = False
+    graph: Annotated[
+        Path | None, Flag(metavar="FILE", group=Group.CHECK, help="Draw the first violation to this file, as SVG.")
+    ] = None
+    truncated_tail: Annotated[
+        str,
+        Flag(
+            metavar="MODE",
+            group=Group.FORMAT,
+            help="What to do with an incomplete last line, as a killed run may leave: error (refuse the file) or drop "
+            "(ignore the line). Files in edn, json and csv must be repaired by hand.",
+        ),
+    ] = "error"
     invariants: Annotated[
-        bool, Flag(help="Check Raft's invariants on the traces DIR/NODE/trace.jsonl, where DIR is the given path.")
+        bool,
+        Flag(
+            group=Group.CHECK_DETAILS,
+            help="Instead of a history, check Raft's invariants in the traces DIR/NODE/trace.jsonl, where DIR is the "
+            "given path.",
+        ),
     ] = False
-    as_json: Annotated[bool, Flag("--json", "Only JSON on stdout.")] = False
+    as_json: Annotated[bool, Flag("--json", group=Group.OUTPUT, help="Print only the result, as one JSON object.")] = (
+        False
+    )
 
     def list_given(self) -> Iterator[list[str]]:
         """Yield the words of each option that differs from its default."""
@@ -154,10 +346,23 @@ class CheckFlags:
 
 # These name code, so unlike `CheckFlags` they cannot come from a mapping file.
 WorkloadFlag = Annotated[
-    str | None, Flag(help="Use this workload's check instead of a model: a name, or file.py[:Class].")
+    str | None,
+    Flag(
+        metavar="WORKLOAD",
+        group=Group.CHECK_DETAILS,
+        help="Use this workload's check instead of a model: a name from `splitbrain workloads`, or "
+        "file.py[:Class]. Without this option, a run of your own workload is checked against a guessed "
+        "model, which may be weaker.",
+    ),
 ]
 SystemFlag = Annotated[
-    str | None, Flag(help="With --workload: the run's custom adapter, for the kind of its versions.")
+    str | None,
+    Flag(
+        metavar="SYSTEM",
+        group=Group.CHECK_DETAILS,
+        help="With --workload: your adapter, if the run had one. The check takes the adapter's attribute "
+        "`versions` from it.",
+    ),
 ]
 MODEL_OPTIONS = ("--model", "--init", "--engine", "--result", "--negative-balances", "--explain", "--linearization")
 
@@ -216,7 +421,7 @@ def _parse_length(option: str, text: str | None) -> int | None:
 
 
 def _merge_mapping(flags: CheckFlags, path: Path) -> CheckFlags:
-    """Return the options together with those of the file. The command line takes precedence."""
+    """Return the options together with the options in the mapping file. The command line takes precedence."""
     merged = _read_mapping(path)
     defaults = CheckFlags()
     roles = {_split_field(argument)[0] for argument in flags.fields or ()}
@@ -272,19 +477,20 @@ def _list_names(arguments: Iterable[str]) -> Iterator[str]:
 
 
 def _split_field(argument: str) -> tuple[str, str]:
-    """Split `ROLE=NAME`, dropping the colons of keywords. Two names for `value` are those of a cas."""
+    """Split `STANDARD=NAME`, dropping the colons of keywords. Two names for `value` mean the fields of a cas."""
     role, _, name = argument.partition("=")
     name = ",".join(part.removeprefix(":") for part in name.split(","))
     return "cas" if role == "value" and name.count(",") == 1 else role, name
 
 
 def _parse_fields(arguments: Iterable[str]) -> dict[str, str]:
-    """Return the field of each role. A repeated `key` or `cas` adds a field. Raises `UsageError`."""
+    """Return the log's name for each standard field. A repeated `key` or `cas` adds a field. Raises `UsageError`."""
     fields: dict[str, str] = {}
     for argument in arguments:
         role, name = _split_field(argument)
         if role not in ROLES or not all(name.split(",")):
-            raise UsageError(f"--field {argument}: expected ROLE=NAME, where ROLE is one of {', '.join(ROLES)}")
+            standard_fields = ", ".join(ROLES)
+            raise UsageError(f"--field {argument}: expected STANDARD=NAME, where STANDARD is one of {standard_fields}")
         fields[role] = f"{fields[role]},{name}" if role in ("key", "cas") and role in fields else name
     if fields.get("result", "").count(",") > 1:
         raise UsageError(f"--field result={fields['result']}: expected one field, and perhaps a second one for cas")

@@ -12,6 +12,7 @@ from click.core import ParameterSource
 
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.definition import options
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.options import OPTIONS, join_alternatives
 
 _MAX_LISTED_CHOICES = 6
@@ -23,7 +24,31 @@ T = TypeVar("T")
 
 ComposeFlag = Annotated[
     str | None,
-    Flag("--compose", metavar="FILE", help="The Compose file to test, in place of --system. Repeat it to merge files."),
+    Flag(
+        "--compose",
+        metavar="FILE",
+        group=Group.COMMON,
+        help="A Compose file to test, in place of --system. Repeat the option to merge several files.",
+    ),
+]
+
+# A stored run is untrusted, so the commands that repeat a run take its code from these options instead.
+RecordedSystemFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="SYSTEM",
+        group=Group.COMMON,
+        help="Your adapter, if the run had one. You must name it again, because splitbrain never runs code that "
+        "only a stored run names.",
+    ),
+]
+RecordedWorkloadFlag = Annotated[
+    str | None,
+    Flag(
+        metavar="WORKLOAD",
+        group=Group.COMMON,
+        help="Your own workload, if the run had one. You must name it again too.",
+    ),
 ]
 
 
@@ -63,7 +88,7 @@ def dataclass_parameters(cls: type) -> Parameters:
 
 
 def build_dataclass(cls: type[T], values: Mapping[str, Any]) -> T:
-    """Return the dataclass, made from those of the given values that are its fields."""
+    """Return the dataclass, made from the values whose names are its fields."""
     return cls(**{name: values[name] for name in dataclass_parameters(cls)})
 
 
@@ -98,12 +123,16 @@ def select_given(values: Mapping[str, Any]) -> dict[str, Any]:
 
 def _build_parameter(option: options.Option, kind: object, default: object, text: str) -> Parameter:
     """Return a keyword-only parameter of type `kind` that becomes the option's flag, with `text` as its help."""
-    flag = Flag(option.flag, help=text, metavar="NUMBER_OR_WORD" if kind is options.parse_number_or_word else None)
+    metavar = option.metavar or ("N" if option.kind is int else None)  # an axis of integers is parsed as a string
+    flag = Flag(option.flag, help=text, metavar=metavar, group=option.group)
     annotation = Annotated[kind, flag]  # type: ignore[valid-type]  # made at run time
     return Parameter(option.name, Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
 
 
 def _format_help(option: options.Option) -> str:
-    choices = f": {join_alternatives(option.choices)}" if 0 < len(option.choices) <= _MAX_LISTED_CHOICES else ""
-    where = f" This option applies only to {join_alternatives(option.environments)}." if option.environments else ""
-    return f"{option.help}{choices}.{where}"
+    sentences = [option.help]
+    if 0 < len(option.choices) <= _MAX_LISTED_CHOICES:
+        sentences.append(f"Choose {join_alternatives(option.choices)}")
+    if option.environments:
+        sentences.append(f"This option applies only to --env {join_alternatives(option.environments)}")
+    return f"{'. '.join(sentences)}."

@@ -18,16 +18,21 @@ from importlib import import_module
 from itertools import product
 from pathlib import Path
 from types import NoneType
-from typing import Any, NamedTuple, get_args, get_origin
+from typing import Annotated, Any, NamedTuple, get_args, get_origin
 
 import click
 
+from splitbrain.harness.commands.console.help import DescribedCommand, GroupedOption, Row
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import needs_linux
 
 
 class Flag(NamedTuple):
     """A command-line option. `flag` defaults to the parameter's name. `min` and `max` bound an integer.
+
+    `group` is the heading under which the help lists the option, if the command has many options. `metavar` stands for
+    the value in the help, as in `--wall SECONDS`; by default it is `N` for an integer.
 
     `old` marks a deprecated option: it still works, but is hidden from the help, and using it prints that text as a
     warning.
@@ -39,6 +44,7 @@ class Flag(NamedTuple):
     min: int | None = None
     max: int | None = None
     old: str | None = None
+    group: Group = Group.OTHER
 
 
 class Argument(NamedTuple):
@@ -48,8 +54,13 @@ class Argument(NamedTuple):
     metavar: str | None = None
 
 
-def build_command(function: Callable[..., None], name: str, summary: str) -> click.Command:
-    """Return the command that calls the function; its help is the function's docstring.
+StoreFlag = Annotated[
+    Path, Flag(metavar="DIR", group=Group.OUTPUT, help="The store: the directory that holds all runs.")
+]
+
+
+def build_command(function: Callable[..., None], name: str, summary: str) -> DescribedCommand:
+    """Return the command that calls the function. Its help is made from the function's docstring (`console.help`).
 
     Ctrl-C in the function is raised as `click.Abort`, and `EOFError` as `RuntimeError`.
     """
@@ -76,25 +87,28 @@ def build_command(function: Callable[..., None], name: str, summary: str) -> cli
         for parameter in declared
         for member in (groups[parameter.name][1] if parameter.name in groups else [parameter])
     ]
-    text = "\n\n".join([inspect.getdoc(function) or "", *_format_arguments_help(parameters)])
-    return click.Command(
-        name, callback=call, params=[*map(_build_parameter, parameters)], help=text, short_help=summary
+    command = DescribedCommand(
+        name,
+        callback=call,
+        params=[*map(_build_parameter, parameters)],
+        help=inspect.getdoc(function),
+        short_help=summary,
     )
+    command.argument_rows = _describe_arguments(parameters)
+    return command
 
 
 def _list_parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
     return [*inspect.signature(function, eval_str=True).parameters.values()]
 
 
-def _format_arguments_help(parameters: Iterable[inspect.Parameter]) -> list[str]:
-    """Return a paragraph about the arguments, which click leaves out; `\\b` keeps its lines as they are."""
-    arguments = [
-        (parameter.name, declared)
+def _describe_arguments(parameters: Iterable[inspect.Parameter]) -> list[Row]:
+    """Return the usage and the help text of each positional argument."""
+    return [
+        (declared.metavar or parameter.name.upper(), declared.help)
         for parameter in parameters
         if isinstance(declared := get_args(parameter.annotation)[-1], Argument)
     ]
-    lines = [f"  {declared.metavar or name.upper()}: {declared.help}" for name, declared in arguments]
-    return ["\n".join(["\b", "Arguments:", *lines])] if lines else []
 
 
 def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
@@ -113,7 +127,7 @@ def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
     is_single = not is_list and value_type is not bool  # click would silently keep the last value
     if is_single and default.get("default") is not None:
         default = {"default": [parameter.default]}
-    return click.Option(
+    option = GroupedOption(
         [parameter.name, declared.flag or f"--{parameter.name.replace('_', '-')}"],
         type=click.IntRange(declared.min, declared.max) if bounded else value_type,
         required=required,
@@ -121,12 +135,14 @@ def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
         multiple=is_list or is_single,
         callback=_combine_values if is_single else None,
         help=declared.help,
-        metavar=declared.metavar,
+        metavar=declared.metavar or ("N" if value_type is int else None),
         show_default=default.get("default") is not None,
         hidden=declared.old is not None,
         deprecated=declared.old or False,
         **default,
     )
+    option.group = declared.group
+    return option
 
 
 def _combine_values(context: click.Context, option: click.Parameter, values: tuple[Any, ...]) -> object:

@@ -1,4 +1,4 @@
-"""Prepare this process for a run: clean up after killed harnesses, and enter a private namespace if needed."""
+"""Prepare this process for a run: clean up after killed runs, and enter a private namespace if needed."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from splitbrain.harness.errors import INTERRUPTED, InterruptedElsewhere
 
 
 def clean_up_dead_runs(terminal: Terminal) -> None:
-    """Clean up after harnesses that were killed. Inside a namespace, the parent process has already done so."""
+    """Clean up after runs that were killed. Inside a namespace, the parent process has already cleaned up."""
     if not namespaces.is_inside():
         heal(terminal.say)
 
 
 def enter_namespace(environment: str) -> None:
-    """If the environment needs a private namespace and this process is not in one, continue in a new process in one.
+    """Continue in a new process with a private namespace, if the environment needs one and this process has none.
 
-    The original process then only waits for that one, and exits as it does.
+    The original process then only waits for the new process, and exits with the same code.
     """
     if environment == "local" and not namespaces.is_inside():
         command = [sys.executable, "-P", "-m", "splitbrain", *sys.argv[1:], "--env", environment]

@@ -36,7 +36,7 @@ def find_engine() -> Engine:
         info = json.loads(docker("info", "--format", "{{json .}}"))
     except EnvironmentFailure as failure:
         is_forbidden = "permission denied" in str(failure).lower()
-        advice = "join the group `docker`, and log in again" if is_forbidden else "start one, or set DOCKER_HOST"
+        advice = "join the group `docker`, and log in again" if is_forbidden else "start an engine, or set DOCKER_HOST"
         raise UsageError(f"no Docker Engine can be used ({failure}): {advice}") from failure
     options = info.get("SecurityOptions") or ()
     is_desktop_for_linux = sys.platform == "linux" and "desktop-linux" in str(info.get("ClientInfo", {}).get("Context"))

@@ -24,26 +24,43 @@ def container_command(
     ] = None,
     base_image: Annotated[
         str | None,
-        Flag(metavar="IMAGE", help="A Debian or Ubuntu image with your server and your client library."),
+        Flag(
+            metavar="IMAGE",
+            help="A Debian or Ubuntu image with your server and your client library. If the image has a python3, its "
+            "version must be 3.11 or newer. The variable SPLITBRAIN_BASE_IMAGE sets the default.",
+        ),
     ] = None,
     package: Annotated[
-        list[str] | None, Flag(metavar="NAME", help="A Debian package to install in the image; repeatable.")
+        list[str] | None,
+        Flag(metavar="NAME", help="A Debian package to install in the image. Repeat the option for several packages."),
     ] = None,
     mount: Annotated[
-        list[Path] | None, Flag(help="Another file or directory to share with the container; repeatable.")
+        list[Path] | None,
+        Flag(
+            help="Another file or directory that the container may read and write. Repeat the option for several paths."
+        ),
     ] = None,
     variable: Annotated[
         list[str] | None,
-        Flag(metavar="NAME", help="An environment variable to pass on, as NAME or NAME=VALUE; repeatable."),
+        Flag(
+            metavar="NAME",
+            help="An environment variable to pass to the container, as NAME or NAME=VALUE. Repeat the option for "
+            "several variables. Your other variables stay outside, except for the terminal's settings, the time "
+            "zone and a few of splitbrain's own.",
+        ),
     ] = None,
 ) -> None:
-    """Run another command in a Linux container, with --env local. This needs Docker, and also works without Linux.
+    """Run another command in a Linux container, with --env local. This needs Docker, but your machine need not run
+    Linux.
 
-    For example: `splitbrain container run --system kv.py --nemesis partition,kill`. The options below come before
-    COMMAND.
+        splitbrain container run --system kv_adapter.py --nodes 3
+        splitbrain container --package etcd-server run --system etcd
+
+    The options of this command come before COMMAND. The output and the exit code come from COMMAND.
 
     The container has this installation of splitbrain. It shares the working directory, the store and the files that
-    COMMAND names, at the same paths. The output and the exit code are those of COMMAND.
+    COMMAND names, at the same paths. It has no network, and cannot run Compose projects or `splitbrain serve`. It is
+    not a sandbox for code that you do not trust.
     """
     terminal = Terminal()
     application = click.get_current_context().find_root().command

@@ -59,7 +59,7 @@ def test_other_fields_that_may_matter_are_asked_about(expect: Expect) -> None:
     expect(refused, 254, "--field result=success")
     expect(refused, 0, options="--field result=success")
     expect(refused, 254, "no operation has a field of that name", "--field result=sucess")
-    expect(refused, 254, "expected ROLE=NAME", "--field success")
+    expect(refused, 254, "expected STANDARD=NAME", "--field success")
 
 
 def test_ignored_fields_and_lines_are_named(expect: Expect) -> None:

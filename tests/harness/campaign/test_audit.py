@@ -134,7 +134,7 @@ def test_a_campaign_in_which_nothing_was_conclusive_has_no_failure_gone_or_absen
     assert (code, summary(out)["verdict"]) == (2, "unknown")
     code, _, err = splitbrain("compare", campaign, summary(out)["campaign"])
     assert code == 2
-    assert "no run was conclusive" in err
+    assert "no run was valid or invalid" in err
 
 
 @pytest.mark.parametrize("spoil", [name for name in SPOILED if "summary" not in name or "missing" in name])
