@@ -3,6 +3,9 @@
 Logs and temporary files change with every update too. But only data is read back after a restart. So there are three
 steps: `mark` while the node serves, `watch` the files that have changed since once it is down, and `find` the watched
 files that it reads when it is up again.
+
+The search covers the node's directory, its open files, the paths in its commands, variables and `files`, its private
+/tmp in `local`, and its whole container in `docker`. It misses data in any other place.
 """
 
 from __future__ import annotations

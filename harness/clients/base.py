@@ -63,6 +63,8 @@ class Versioned(NamedTuple):
     """A value with the version of its register, which grows with each update.
 
     Histories with versions reveal far more violations than histories with bare values.
+
+    The version of a key may begin again after the key has been deleted with `erase`.
     """
 
     value: object

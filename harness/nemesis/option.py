@@ -88,7 +88,9 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     given: tuple[Word, ...] = ()
     """The options that you have chosen, and that a profile must therefore keep."""
     nested_episodes: Annotated[int, msgspec.Meta(ge=0, le=_MAX_NESTED_EPISODES)] = 0
-    """A run of the profile `nested` continues after its time limit until it has had this many episodes."""
+    """A run of the profile `nested` continues after its time limit until it has had this many episodes. Set the number
+    with `--nemesis explore:nested-episodes=30`. On real nodes without `--time-limit`, the default is 15.
+    """
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------

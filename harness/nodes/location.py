@@ -126,6 +126,13 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
 
         If the command takes longer than `timeout_s`, it is killed and `subprocess.TimeoutExpired` is raised. If `check`
         is true, an exit status other than 0 raises `subprocess.CalledProcessError`.
+
+        The command also works while the node is down. But with `--env attach`, or if the adapter sets `image`, the
+        command runs in the node's own container, as with `docker exec`. A fault that kills or pauses that container
+        also kills or pauses the command.
+
+        This method is not available in the simulator, or in the adapter's methods that only describe a node, such as
+        `command` and `files`.
         """
 
         runner: CommandRunner | None = vars(self).get(_RUNNER)
@@ -159,13 +166,19 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
         return cast(str | None, self._control("start"))
 
     def read_file(self, path: str | os.PathLike[str]) -> bytes:
-        """In a custom fault: return the content of a file in `directory`, to which `path` may be relative."""
+        """In a custom fault: return the content of a file in `directory`, to which `path` may be relative.
+
+        This also works while the node is down, but not with `--env attach`.
+        """
         if (content := self._control("read_file", self._find_name(path))) is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), os.fspath(path))
         return cast(bytes, content)
 
     def write_file(self, path: str | os.PathLike[str], content: bytes | str) -> None:
-        """In a custom fault: create or overwrite a file in `directory`, to which `path` may be relative."""
+        """In a custom fault: create or overwrite a file in `directory`, to which `path` may be relative.
+
+        This also works while the node is down, but not with `--env attach`.
+        """
         data = content.encode() if isinstance(content, str) else bytes(memoryview(content))
         self._control("write_file", self._find_name(path), data)
 

@@ -38,6 +38,34 @@ class Fault:
 
     The methods are called in a thread, once for each node that the fault targets. They may be coroutines. They
     can use `stop`, `kill`, `start`, `read_file` and `write_file` of their nodes.
+
+    Other faults leave a node alone while a custom fault keeps it stopped, and splitbrain starts the node after `stop`.
+
+    By default, the fault waits until its target is ready, and calls `start` once. Two options change that, in
+    `--nemesis` and in a scenario:
+
+    - With `no-wait`, as in `compact:no-wait`, `start` is called as soon as the node's process runs.
+    - With `repeat`, `start` and `stop` are called at the target nodes in turn, without a pause, until the fault ends.
+      The calls never overlap, and pass over nodes that are down. If the fault has a `stop`, has `may_crash` or restarts
+      a node, each call also waits until the cluster is healthy again.
+
+    With either option, a node may refuse a call, and the evidence `calls` counts the calls that `worked`, were
+    `skipped` or `failed`. If the fault has never worked, the audit calls it in the healed cluster, and the run is
+    inconclusive unless the fault works there.
+
+    A crash may break a fault such as a compaction for good, although no client notices. So if the fault has worked, and
+    its last `start` at some node has failed, the audit calls `start` and `stop` there again in the healed cluster,
+    until `start` works or the recovery timeout is over. If `start` still does not work, the outcome is as follows:
+
+    - If `start` raises `SkipFault`, the run has a warning. So raise `SkipFault` wherever a correct node may refuse, for
+      example because the action can be done only once.
+    - The run is invalid if the node leads and the fault has worked at any leader, or if the node is a follower and the
+      fault has worked at this node as a follower. In a system without a leader, every node counts as a follower.
+    - If the node is a follower and the fault has worked at other followers only, the verdict is unknown.
+    - If the node is a follower and the fault has worked only at leaders, or the reverse, the run has a warning.
+
+    In the last two cases, the audit also calls the fault at a node where it must work, and a failure there makes the
+    run invalid. Revisions before 10 do not repeat failed calls.
     """
 
     name: str
@@ -51,7 +79,9 @@ class Fault:
     consistency any delete may lose. By default, this is true if the name contains `clock`, `skew`, `bump` or `strobe`.
     """
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {}
-    """Like the adapter's, but only for the profile `points-actions`: settings that divide the work into many steps."""
+    """Like the adapter's, but only for the profile `points-actions`: settings that divide the work into many steps. In
+    that profile, they take precedence over the adapter's stress settings.
+    """
     system: System
     """The adapter of the run, for example to read its `tuning`."""
 
@@ -63,15 +93,17 @@ class Fault:
     def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         """Inject the fault at `node`, one of `nodes`, and return evidence that it took effect, such as a response.
 
-        If this raises an exception or returns None or False, there is no evidence, and the run is inconclusive.
+        If this raises an exception, times out, or returns None, False or a command of `node.run` that has failed, there
+        is no evidence, and the run is inconclusive.
         """
         return None
 
     def stop(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         """Undo the fault at `node`. The default does nothing, and the result is ignored.
 
-        splitbrain calls `stop` after every call of `start`, even if `start` failed. If `stop` raises an exception,
-        splitbrain retries, so make `stop` safe to call repeatedly.
+        splitbrain calls `stop` after every call of `start` that has not raised `SkipFault`, even if `start` failed, and
+        also after Ctrl-C. If `stop` raises an exception, splitbrain retries. Other faults may have killed, paused or
+        cut off the node meanwhile, so make `stop` safe to call repeatedly, and on a node that has restarted.
         """
         return None
 

@@ -32,6 +32,10 @@ class Helper(msgspec.Struct, frozen=True):
     - `variables` and `files` are the helper's environment variables, and the files in its directory.
     - `image` is the helper's container image in `--env docker`. There, `command` holds the arguments of the image's
       entry point. Without an image, the helper runs in a container with the adapter's `packages`.
+
+    Helpers start before the nodes, and must listen on all addresses. A helper gets no clients, no audit and no disk or
+    clock faults, and its log goes to the run's directory `helper-logs`. If a helper exits by itself, the run ends, and
+    the verdict is unknown.
     """
 
     command: Sequence[str] | Callable[[NodeLocation], Sequence[str]]

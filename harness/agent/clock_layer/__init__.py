@@ -10,4 +10,14 @@ absolute deadlines, again whenever the clock is set.
 
 Linux's time namespaces can neither shift the wall clock nor step a clock while a program runs. Preloaded libraries,
 such as libfaketime, do not affect Go programs or statically linked programs.
+
+The layer has these limits, besides the limits that `agent.launcher` lists:
+
+- Relative timeouts, file times, socket timestamps, CPU time, `adjtimex` and `rdtsc` do not follow the node's clock.
+- The clock of a 32-bit program, or of a program under a debugger, cannot be skewed. The layer then counts as failed,
+  and the verdict is unknown even if the history has a violation.
+- A step of the clock does not wake a timer that has `TFD_TIMER_CANCEL_ON_SET`, and the deadlines of io_uring are not
+  translated. If a clock fault has hit a node that uses either feature, a failure to recover is unknown.
+- The stub has no unwind tables. So if `pthread_cancel` cancels a thread while that thread waits for a deadline on a
+  skewed clock, the C++ destructors on its stack do not run.
 """

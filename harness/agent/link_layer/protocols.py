@@ -3,6 +3,13 @@
 Nothing is framed. A request is what the node sends after the helper has last spoken, and only the first chunk of a
 request or of a reply is read. Names leave out what differs between similar requests. Names and summaries are stored
 with the run, so they also leave out values and credentials.
+
+The name of a request has these parts, where `#` stands for numbers and random words:
+
+- In HTTP/1, it has the method, the path, the keys of the query, and any condition such as `if-none-match`.
+- In RESP, it has the commands and the first key.
+- In PostgreSQL, it has the verb, the table and a checksum of the statement. A commit is named after its last write.
+- In any other protocol, and in TLS, it has only the size.
 """
 
 from __future__ import annotations

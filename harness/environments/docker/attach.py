@@ -8,6 +8,9 @@ Teardown and `splitbrain heal` remove the packet filters, resume paused containe
 run has killed or stopped.
 
 Only `restore`, which undoes the faults of a run, changes the user's container.
+
+The peers of a container that has moved may not follow it to its new address, so a failure to recover is then unknown.
+The containers keep the proxies that they were created with, and the run warns of these proxies.
 """
 
 from __future__ import annotations

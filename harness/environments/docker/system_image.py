@@ -4,6 +4,10 @@ The network belongs to the agent's container, so packet filters survive when the
 
 Each setup command, each role and each version runs in a container of its own, and all of them share the node's volume.
 They stay until the teardown, because the node's log is made of theirs.
+
+With the disk layer or the clock layer, the two containers share a PID namespace, so the image's entry point does not
+run as process 1. If the agent has `SYS_ADMIN`, `/proc/1` shows the entry point all the same, so that logs which are
+written to `/proc/1/fd/1` are kept.
 """
 
 from __future__ import annotations

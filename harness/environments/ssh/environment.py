@@ -5,6 +5,14 @@ See `connection` for SSH itself, and `installation` for what is installed on a m
 On each machine, a run uses one directory, iptables chains named after the run, and processes marked with the
 directory's name, so all of it can be found and removed even if the harness dies. Nodes run in their own process groups
 and survive a lost connection, after which the agent is restarted. No filter rule matches the port of sshd.
+
+While a machine is lost, no new fault is injected. A fault that stays unhealed makes the verdict unknown, but an invalid
+history is still reported as invalid. `splitbrain heal` needs the files of `--identity` and `--known-hosts` at the same
+paths as the run.
+
+The system's `port` must be reachable from the other nodes and from the harness. Only the other nodes need to reach UDP
+port 7001, which receives the probes, and the ports `port` + 2 and `port` + 3, which some built-in systems use. The
+harness also connects to `port` + 2 for Redis Sentinel, and to `port` + 3 for NATS.
 """
 
 from __future__ import annotations

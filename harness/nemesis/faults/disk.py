@@ -1,4 +1,15 @@
-"""Disk faults: slow or failing fsync, a full disk, corrupted reads, and power failures that lose unsynced writes."""
+"""Disk faults: slow or failing fsync, a full disk, corrupted reads, and power failures that lose unsynced writes.
+
+With the disk layer, the power fails when `lose` or `torn` ends. If the fault has a `delay`, syncs are slow during the
+whole fault, instead of hanging only at its end. A power failure of `all` also hits the nodes that another fault has
+killed or paused: they lose their unsynced writes, and then remain killed or paused.
+
+`slow`, `fail` and `fail-lose` act on syncs. If a program never syncs, they leave no evidence, and the run is
+inconclusive.
+
+The built-in Raft simulates disk faults itself, except for `full` in `docker` and `local`, which really fills the node's
+file system. If a run may inject that fault, each node keeps its data on a tmpfs, where syncs take no time.
+"""
 
 from __future__ import annotations
 

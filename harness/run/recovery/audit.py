@@ -7,6 +7,17 @@
 3. A sample of the old keys is updated and read back. That comes last, because it destroys evidence.
 
 A failure does not end the audit, since a baseline may accept that failure. What the failure does prevent is reported.
+
+After a failure, the run leaves out the following, and lists it under `untried` in its results:
+
+- If a node refuses a kind of update, or no node accepts a size of value, nothing is left out.
+- If keys cannot be read or updated, the obligations that would fail for the same reason are left out.
+- If the cluster is not healthy, the closing faults are left out, and the obligations get no verdict. The working nodes
+  are still read and updated, which shows lost data.
+- If a replica lags, or the history has a violation that later reads could undo, such as a missing element of a set, all
+  later steps are left out, because they could destroy the evidence.
+- If a round fails, the remaining rounds are left out. If `explore` has hit a crash point in that round, the closing
+  faults are left out too.
 """
 
 from __future__ import annotations

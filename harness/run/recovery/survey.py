@@ -1,6 +1,16 @@
 """Find out what each node of the undisturbed cluster serves, since a fault may come before the workload has shown that.
 
 The survey only performs operations. `checks.proofs` draws the conclusions from the history.
+
+From these proofs, an audit requires the following of a single node:
+
+- If the node was a replica for a kind of operation, that kind must succeed there, on some key.
+- If the node was a replica for reads, and has read six keys for each node of the cluster without a refusal, it must
+  read the keys that it has read before, and all keys with lower numbers.
+- If all nodes were replicas for reads, and no node has refused a key, each node must read the keys that all have read.
+
+If a node that has served without being a replica stops serving, the run only has a warning. After a crash in the first
+start, the proofs come from the cluster that has started undisturbed.
 """
 
 from __future__ import annotations
