@@ -8,6 +8,9 @@ depends on it.
 
 A write also counts as completed once it has been read. If only such writes are gone, and none that was acknowledged,
 the anomaly is a dirty read. If the undone write overlaps the write that remains, only the reads tell which came last.
+
+It takes two reads, or one read after a fault, to show that a write was lost or undone, because a single read may just
+be stale.
 """
 
 from bisect import bisect_left, bisect_right

@@ -3,6 +3,8 @@
 A cell is parsed as JSON if possible, and is a string otherwise. An empty cell is null.
 
 Different strings among the keys and values, such as 1.1 and 1.10, can be equal numbers.
+
+A last row that was cut inside its last cell may go unnoticed, since `12` cut to `1` is still a number.
 """
 
 import csv

@@ -1,4 +1,9 @@
-"""Parse timestamps (numbers, dates, times of day and durations), and detect timestamps that cannot be compared."""
+"""Parse timestamps (numbers, dates, times of day and durations), and detect timestamps that cannot be compared.
+
+All times of a file must be written in one way, except that integers and decimal numbers may be mixed, and then have the
+same unit. A time of day has no date, so it is accepted only in a history of at most six hours that does not pass
+midnight.
+"""
 
 import re
 from array import array

@@ -2,6 +2,10 @@
 
 A valid verdict stands if all results of each kind of update fit one meaning, such as the previous value. An invalid
 verdict stands if no other meaning of a result that the model did interpret makes the history valid.
+
+Some results are plain acknowledgements, and need no meaning: null, `true`, "ok", an empty value and a copy of the
+update's argument. So is 0, 1, an HTTP status of success or a word such as "STORED", if all updates of that name return
+it. A number that a counter's `add` returns is the new total.
 """
 
 from collections import defaultdict

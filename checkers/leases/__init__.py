@@ -12,6 +12,11 @@ that the model accepts them in that order. The moment of an operation must lie b
     check           runs all stages on each key
 
 Hints and the other engines assume that a step ignores time, so they are not used here.
+
+An indeterminate operation may have granted, renewed or released a lease, or may have had no effect. A refused
+`acquire`, `renew` or `release` is not checked. Each lease belongs to one lock or key, so keys that share a lease, as
+they can in etcd, are checked as if each key had its own. Keys that expire occur only in recorded histories, because no
+built-in workload sets a time to live.
 """
 
 from splitbrain.checkers.models import Model, ModelError

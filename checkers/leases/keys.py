@@ -2,6 +2,8 @@
 
 An expiry has the effect of a delete. A write sets the key's time to live, or makes the key permanent if the write has
 none. A `cas` or an `append` without a time to live leaves the key's time to live as it is.
+
+Only a key that exists can be renewed. A key that was seen to be gone must stay gone until it is written again.
 """
 
 from collections import defaultdict

@@ -45,6 +45,10 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
 
     `initial` is either the total amount of money or the balances of all accounts. By default, the first read determines
     the total. No balance may be negative, unless `overdrafts` is true.
+
+    The model does not compute each balance, so it cannot detect a transfer that is lost completely. If no read
+    succeeded, the verdict is unknown. A balance such as 100.50 is an exact decimal amount, and 0.30000000000000004 is
+    read as 0.3.
     """
     start = freeze_initial("bank", initial)
     total = None

@@ -23,7 +23,10 @@ from splitbrain.checkers.models.schema import NULL, NUMBER, Schema
 
 
 def counter(initial: object = None) -> Model:
-    """Return a counter: `add` an integer, optionally reporting the new total, and `read` the total."""
+    """Return a counter: `add` an integer, optionally reporting the new total, and `read` the total.
+
+    A read of null means 0.
+    """
     start = 0 if initial is None else as_integer(freeze_initial("counter", initial))
     if type(start) is not int:
         raise ModelError(f"model counter: the initial value must be an integer, not {start!r}")

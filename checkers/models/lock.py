@@ -69,6 +69,8 @@ def _lock_step(holder: State, operation: Operation) -> State | Illegal:
 def reentrant_lock(initial: object = None) -> Model:
     """Return a model like `lock`, except that the holder may acquire the lock again.
 
+    The lock is free once each acquisition has been released. If no operation has a value, each process is an owner.
+
     The lock starts free, unless `initial` names an owner, who then holds it once.
     """
     holder = freeze_initial("reentrant-lock", initial)
@@ -134,6 +136,12 @@ def fenced_lock(initial: object = None) -> Model:
 
     The holder may acquire the lock again and keep its token. The first token must be greater than `initial`, if that is
     given.
+
+    Unless the length of the leases is known, another owner may acquire the lock at any time. Only the latest owner can
+    `release` the lock, once for each acquisition with that token. If no operation has a value, each process is an
+    owner.
+
+    A token may also be recorded as `"34"`, `{"token": 34}` or `[true, 34]`.
     """
     start = (None, freeze_initial("fenced-lock", initial), 0)
     return Model(

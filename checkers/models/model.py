@@ -85,7 +85,8 @@ class Hints:
 
     observes: Callable[[Operation], bool] = _may_have_taken_effect
     """Returns whether an operation constrains or changes the state. The checker ignores an operation if the answer is
-    false, so this function can change the verdict. By default, only failed operations are ignored.
+    false, so this function can change the verdict. By default, only failed operations are ignored. The function must
+    return true for every operation, failed or not, that may have changed the state or reveals something about it.
     """
 
     datatype: str = ""
@@ -187,7 +188,12 @@ class Model(Hints):
     """A sequential specification: a name, the initial state and a pure function `step`.
 
     `step(state, operation)` returns the next state, or ILLEGAL. Most other attributes are optional hints: facts about
-    the model that let the checker work faster or find smaller counterexamples.
+    the model that let the checker work faster or find smaller counterexamples. A false hint can cause a wrong verdict.
+
+    States must be hashable. `step` may read the operation's `f`, `key`, `value`, `result`, `status`, `version`,
+    `actual` and `echoed`, and may test whether its `error` is "mismatch". It must not depend on anything else, because
+    the checker treats operations that agree in these fields as interchangeable. For an indeterminate operation, `step`
+    returns the state that would follow if the operation took effect.
     """
 
     name: str

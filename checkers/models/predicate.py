@@ -25,7 +25,14 @@ PREDICATE_ACTIONS = {"select": "r", "insert": "append"}
 
 
 def predicate(initial: object = None) -> Model:
-    """Return a model of transactions that insert rows into groups and select groups. No row may be inserted twice."""
+    """Return a model of transactions that insert rows into groups and select groups. No row may be inserted twice.
+
+    The steps are `["insert", group, row]` and `["select", group, rows]`, with the rows in any order.
+
+    For this model, `repeatable-read` allows phantoms. It requires `read-committed`, and that no transaction misses a
+    row that it has inserted or selected. A level without real time cannot tell lost rows from an old snapshot, so the
+    verdict is unknown if all selects are empty despite earlier inserts.
+    """
     if initial is not None:
         raise ModelError(f"model {PREDICATE} takes no initial value; begin the history with a transaction that inserts")
     return Model(PREDICATE, frozenset(), _predicate_step)

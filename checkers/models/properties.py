@@ -67,6 +67,10 @@ def total_queue(initial: object = None) -> Model:
     """Return a queue that delivers each value at least once, in any order, as Jepsen's `total-queue` checker expects.
 
     It has `enqueue`, `dequeue`, and `drain`, which returns a list of all remaining values.
+
+    A `dequeue` returns one value, and a batch is refused. Any attempt to enqueue a value explains its delivery, even an
+    attempt that failed. A missing value makes the verdict unknown if the queue was not emptied, or if an indeterminate
+    dequeue may have removed that value.
     """
     return _build_model(TOTAL_QUEUE, initial, frozenset({"enqueue", "dequeue", "drain"}))
 
@@ -76,6 +80,11 @@ def log(initial: object = None) -> Model:
 
     The model also accepts the operations of Jepsen's and Maelstrom's `kafka` workloads, such as `send` and `subscribe`.
     Each key is a separate log, and clients must not append the same value to it twice.
+
+    In those workloads, the value of a `send`, a `poll` or a `txn` is a list of steps, each `[send key value]` or
+    `[poll]`. `assign` and `subscribe` select the keys that a consumer polls, and `debug-topic-partitions` is ignored.
+    Maelstrom writes the records of its final polls only to `history.txt`, so keep that file beside `history.edn`. G1c
+    is the only cycle that is checked, because cycles through the order of writes are normal in Kafka.
     """
     return _build_model(LOG, initial, LOG_OPERATIONS)
 
@@ -84,6 +93,9 @@ def watch(initial: object = None) -> Model:
     """Return a store with revisions, in which `put`, `put-many`, `delete`, `scan` and `watch` must agree on one log.
 
     Each key is a separate directory of names. docs/watches.md describes the operations.
+
+    A revision may also be recorded as `"3"` or `3.0`. A write whose revision no client has learned is only partly
+    checked, and a valid verdict says how many such writes there were.
     """
     _require_no_initial(WATCH, initial)
     return WatchModel(WATCH, None, _refuse_watch_step, datatype=WATCH, operations=WATCH_OPERATIONS)

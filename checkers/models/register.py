@@ -81,7 +81,14 @@ def is_single_register(model: Model) -> bool:
 
 
 def register(initial: object = None) -> Model:
-    """Return a register with `read` and `write`."""
+    """Return a register with `read` and `write`.
+
+    `erase`, `delete`, `del` and `remove` make the register absent, so that it reads as null.
+
+    If your history has short names in place of large values, record a reply that is not intact as `{"damaged": "the
+    value 7 has 4096 of its 4097 bytes"}`. The history is then invalid with a `damaged value`, and the message quotes
+    the text.
+    """
     start = freeze_initial("register", initial)
     return Model(
         "register",
@@ -97,7 +104,10 @@ def register(initial: object = None) -> Model:
 
 
 def cas_register(initial: object = None) -> Model:
-    """Return a register with `read`, `write` and `cas` of [old, new], which fails if the value is not `old`."""
+    """Return a register with `read`, `write` and `cas` of [old, new], which fails if the value is not `old`.
+
+    Deletes and damaged values are recorded as for `register`.
+    """
     start = freeze_initial("cas-register", initial)
     return Model(
         "cas-register",
@@ -121,6 +131,9 @@ def versioned_register(initial: object = None) -> Model:
 
     A reply reports the version that the register had after the operation. If a reply has no version, only its value is
     checked.
+
+    After an `erase`, the versions may restart or continue. In a history with erases, the version of an absent register
+    is ignored.
     """
     start = freeze_initial("versioned-register", initial), 0
     return Model(

@@ -133,7 +133,12 @@ class _Keys(Enum):
 
 
 def list_append(initial: object = None) -> Model:
-    """Return a model of transactions that read and append to lists. No element may be appended to a key twice."""
+    """Return a model of transactions that read and append to lists. No element may be appended to a key twice.
+
+    The value of an operation is a list of steps, such as `[["r", "x", [1, 2]], ["append", "x", 3]]`. The names of steps
+    may be in capitals. Every key starts empty, and a read of null counts as the empty list. An element of a failed
+    transaction may be appended again.
+    """
     if initial is not None:
         raise ModelError(
             f"model {LIST_APPEND} takes no initial value; begin the history with a transaction that writes it"

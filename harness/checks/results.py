@@ -126,7 +126,10 @@ class Results(msgspec.Struct, frozen=True):
     profile: str | UnsetType = UNSET
     """With `--nemesis explore`, the profile that the run really had."""
     failovers: int | UnsetType = UNSET
-    """How often another node was seen to take over as the leader. Only a system with `has_leader` has this field."""
+    """How often another node was seen to take over as the leader. Only a system with `has_leader` has this field. The
+    first election and re-elections do not count. The number is a lower bound, because `status` is called twice a second
+    on real nodes, and only around faults in the simulator.
+    """
     expects_failover: bool = False
     """Whether the system and its number of nodes allow another node to take over as the leader."""
     warnings: Mapping[str, str] = {}

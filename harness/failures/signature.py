@@ -13,6 +13,9 @@ Earlier releases gave each failed check one signature, computed by different rul
 matched against this legacy signature.
 Up to version 0.1.0, results described a violation only in printed text, which this module parses. It never sees the
 text of newer results, so that text is free to change.
+
+The list of a run's signatures can be incomplete, especially for a lock or a custom model, because
+`checkers.further_violations` checks each key at most ten times.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Count how often the replays of a run reproduce its failure, and turn that into an exit code for `git bisect`."""
+"""Count how often the replays of a run reproduce its failure, and turn that into an exit code for `git bisect`.
+
+In the simulator, bisect with the artefact of the original run, and not of a shrunk run. A shrunk test depends on exact
+timing, so a commit that merely delays a message can make it pass.
+"""
 
 from __future__ import annotations
 

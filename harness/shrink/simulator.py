@@ -1,4 +1,9 @@
-"""Shrink a run in the simulator, and store a run of the smallest test."""
+"""Shrink a run in the simulator, and store a run of the smallest test.
+
+The search is delta debugging: it removes a part of the test, and keeps the change if the test still fails. The result
+need not be the smallest possible test, and usually has another seed. Its operations are listed explicitly, so a custom
+workload must declare every operation in `calls` or `methods`.
+"""
 
 from __future__ import annotations
 

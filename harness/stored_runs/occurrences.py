@@ -1,6 +1,8 @@
 """Note where the files of a run have values that may be secret, and read the values back from there.
 
 A report may be written on another machine than its run, with other variables. The run stores only places, and no value.
+
+A run that was killed with SIGKILL has noted no places.
 """
 
 from __future__ import annotations

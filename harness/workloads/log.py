@@ -96,7 +96,11 @@ def _find_end(records: Sequence[Any]) -> int:
 
 
 class Log(Auditable):
-    """A workload that appends to logs and polls them."""
+    """A workload that appends to logs and polls them.
+
+    The client's `append` returns an offset, which is an integer of at least 0. Its `poll` decides how many records to
+    return.
+    """
 
     about = "appends to logs and polls them; no lost, duplicated or reordered records, and no conflicting offsets"
     calls = ("append", "poll")

@@ -1,4 +1,8 @@
-"""Identify the code that a cell tests, so that a campaign can tell whether a worker has the same."""
+"""Identify the code that a cell tests, so that a campaign can tell whether a worker has the same.
+
+That code is the adapter, the workload, their programs, and the files beside them that they load. The build contexts of
+a Compose project are not compared.
+"""
 
 from __future__ import annotations
 

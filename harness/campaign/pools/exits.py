@@ -1,4 +1,9 @@
-"""Save the row of a campaign's run whose process has exited or was killed, without losing a violation."""
+"""Save the row of a campaign's run whose process has exited or was killed, without losing a violation.
+
+A resumed campaign does not repeat a run that may have found a violation, because the repeat might pass. The gate does
+not pass until the user deletes the directory of that run. A violation can still go unnoticed if the file system becomes
+read-only, or if a dask worker dies before it has returned the result.
+"""
 
 from __future__ import annotations
 

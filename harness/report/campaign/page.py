@@ -3,6 +3,8 @@
 The page is a single self-contained file that links to the pages of its runs. Its only script copies commands.
 
 All strings are escaped. `url_for` maps the path of a run or campaign in the store to the URL of its page.
+
+The page uses no baseline, so even a failure that the user's baseline accepts counts against the campaign here.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The timeline of a node, from its Raft trace or from the samples of its status: uptime, outages and leadership."""
+"""The timeline of a node, from its Raft trace or from the samples of its status: uptime, outages and leadership.
+
+A timeline that is drawn from samples can lag by half a second, plus the duration of a call of `status`.
+"""
 
 from __future__ import annotations
 
