@@ -57,7 +57,8 @@ class ComposeSystem(System):
     """The base class of adapters whose nodes are services of a Compose file.
 
     The file's section `x-splitbrain` supplies the attributes that the class does not set. The methods `command` and
-    `variables` override what the file says about a node.
+    `variables` override what the file says about a node. If several files are merged, Compose appends their lists,
+    including the lists of the section.
 
     The section has the keys `client` and `isolation`, and a key for each of these attributes:
 
@@ -91,7 +92,10 @@ class ComposeSystem(System):
     reachable: ClassVar[Sequence[str]] = ()
     """The helpers that no partition separates from a node."""
     data: ClassVar[Sequence[str]] = ()
-    """Directories in each node's container that hold its data, in addition to its volumes."""
+    """Directories in each node's container that hold its data, in addition to its volumes. If the nodes share such a
+    mount, each node gets its own copy in runs with disk faults, `wipe` or `damage`. If two nodes write the same file
+    there, the verdict is unknown.
+    """
     copied: ClassVar[Sequence[str]] = ()
     """Bind-mounted directories, relative to the Compose file, that a run gets as copies instead of empty. List a node's
     data directory here to begin with what you have put into it. Otherwise a directory counts as data, and starts empty,

@@ -316,7 +316,7 @@ class OptionalSettings:
     ]
     drop_data: Annotated[
         bool | UnsetType,
-        Option("Delete the nodes' data directories after the run. The nodes' logs are kept", group=Group.OUTPUT),
+        Option("Keep no data of the nodes, neither at crashes nor after the run. Logs are kept", group=Group.OUTPUT),
     ]
     client: Annotated[
         str | UnsetType,

@@ -1,0 +1,1 @@
+"""The environments whose nodes run in containers."""

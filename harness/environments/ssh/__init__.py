@@ -1,0 +1,1 @@
+"""The environment `ssh`, whose nodes run on existing machines."""
