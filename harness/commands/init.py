@@ -142,7 +142,7 @@ def _write_templates(
     terminal.lines(f"wrote {path}" for path in written)
     terminal.lines(f"kept {path}, which exists already" for path in kept)
     if section is not None:
-        terminal.lines(["check this section, and add it to the Compose file:", "", *section.split("\n")])
+        terminal.lines(["check this section, and use it in the Compose file:", "", *section.split("\n")])
         terminal.lines(["`splitbrain try` completes the section, even before you have completed and built the client"])
     terminal.lines([f"next: {next_command}"])
 

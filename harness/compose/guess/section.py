@@ -11,11 +11,18 @@ from splitbrain.harness.compose.guess.ports import PortChoice, choose_port, list
 from splitbrain.harness.compose.guess.roles import guess_nodes, list_init_containers
 from splitbrain.harness.compose.model.jobs import find_last_step, guess_jobs, has_job_word, is_idle
 from splitbrain.harness.compose.model.program import Model
-from splitbrain.harness.compose.model.project import Project
+from splitbrain.harness.compose.model.project import SECTION, Project
 
 
 def suggest_section(project: Project, client: Sequence[str]) -> str:
-    """Return the section as YAML. Comments say what is a guess."""
+    """Return the section as YAML. Comments say what is a guess. A section that names its nodes only gains a client."""
+    written = project.model.get(SECTION)
+    if isinstance(written, Mapping) and "nodes" in written:
+        draft = Draft()
+        if "client" not in written:
+            draft.add("client", client)
+        return draft.format(project)
+
     services = project.all_services
     nodes = guess_nodes(services, active=project.services)
     init_containers = list_init_containers(services)

@@ -125,6 +125,17 @@ def test_init_lists_only_clear_jobs(tmp_path):
     assert YAML().load(section)[SECTION] == {"nodes": ["kv1", "kv2"], "jobs": ["form"], "client": ["./client"]}
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize("client", [{}, {"client": ["./mine"]}])
+def test_init_keeps_the_section_that_is_written(tmp_path, client):
+    require_compose()
+    written = {"nodes": ["kv2"], "port": 6400, "data": ["/data"], **client}
+    file = write_project(tmp_path, PAIR)
+    YAML().dump({**YAML().load(file), SECTION: written}, file)
+    section = suggest_section(Project.load(file), ["./client"])
+    assert YAML().load(section)[SECTION] == {"client": ["./client"], **written}
+
+
 # -- ports
 
 
