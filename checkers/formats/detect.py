@@ -9,6 +9,9 @@ from splitbrain.checkers.history.operation import HistoryError
 Format = Literal["auto", "jsonl", "json", "edn", "history-txt", "jepsen-log", "csv"]
 FORMATS: tuple[Format, ...] = ("jsonl", "json", "csv", "edn", "history-txt", "jepsen-log")
 FORMAT_HINT = f"use --format {', '.join(FORMATS[:-1])} or {FORMATS[-1]}"
+TABLE_HINT = "name the column that has the names of the operations with --field f=NAME"
+LOOKS_LIKE_CSV = "; it looks like CSV"
+LOOKS_LIKE_TSV = "; it looks like tab-separated values"
 MAX_BYTES_BEFORE_OPERATION = 1 << 22  # how far to search a log for its first operation
 MAX_HEADER_LINE = 10  # the header of a CSV file must be among this many lines
 BRACKETS = b"[{ \t\r\n"
@@ -60,8 +63,10 @@ def detect_format(lines: Iterator[bytes], source: str, f: str = "f") -> tuple[Fo
         if any(detect_delimiter(line, f) for line in consumed[:MAX_HEADER_LINE]):
             return "csv", consumed
     excerpt = start.rstrip()[:40].decode(errors="replace")
-    problem = f"{excerpt!r} is not the start of a known format{_describe_file_type(start)}"
-    raise HistoryError(f"{source}:{line_number}: {problem}; {FORMAT_HINT}")
+    file_type = _describe_file_type(start)
+    problem = f"{excerpt!r} is not the start of a known format{file_type}"
+    hint = TABLE_HINT if file_type in (LOOKS_LIKE_CSV, LOOKS_LIKE_TSV) else FORMAT_HINT
+    raise HistoryError(f"{source}:{line_number}: {problem}; {hint}")
 
 
 def _read_until_nonblank(lines: Iterator[bytes]) -> Iterator[bytes]:
@@ -131,9 +136,9 @@ def _describe_file_type(start: bytes) -> str:
     if start.startswith((b"---", b"- ", b"%YAML")) or re.match(rb"[\w.-]+:(\s|$)", line):
         return "; it looks like YAML"
     if b"\t" in line:
-        return "; it looks like tab-separated values"
+        return LOOKS_LIKE_TSV
     if line.count(b",") > 1:
-        return "; it looks like CSV"
+        return LOOKS_LIKE_CSV
     return ""
 
 

@@ -29,7 +29,7 @@ def combine_results(results: Sequence[Result], keys: int, history: History, firs
     if verdict is Verdict.VALID:
         reason = valid_reason(len(history), keys)
     elif worst[0].violation is not None:
-        reason = format_invalid_reason(worst[0].violation, f" {_format_share(_count_keys(worst), count, keys)}.")
+        reason = format_invalid_reason(worst[0].violation, _describe_invalid_keys(_count_keys(worst), count, keys))
     else:
         share = _format_share(len(worst), count, keys)
         reason = f"key {one_line(format_key(worst[0].key))}: {worst[0].reason} (undecided: {share})"
@@ -55,14 +55,19 @@ def drop_partial_key_count(result: Result) -> str:
     invalid = _count_keys([part for part in result.keys if part.verdict is Verdict.INVALID])
     checked = _count_keys(result.keys)
     total = len(source.history.columns.keys)
-    return (
-        result.reason if checked == total else result.reason.replace(f" {_format_share(invalid, checked, total)}.", "")
-    )
+    if checked == total:
+        return result.reason
+    return result.reason.replace(_describe_invalid_keys(invalid, checked, total), "")
 
 
 def _count_keys(results: Sequence[Result]) -> int:
     """Return the number of distinct keys. A key with a corrupt reply may have two results."""
     return len({result.key for result in results})
+
+
+def _describe_invalid_keys(count: int, checked: int, total: int) -> str:
+    """Return the sentence that follows the first violation of a history with several keys."""
+    return f" Violations were found on {_format_share(count, checked, total)}."
 
 
 def _format_share(count: int, checked: int, total: int) -> str:

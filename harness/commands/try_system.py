@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 from click.exceptions import Exit
 
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
@@ -133,7 +134,8 @@ def try_command(
     ignore_proxies()
     if not json:
         workload = "no client" if obstacle else test.workload
-        terminal.lines([f"{system_class.name} with {len(test.nodes)} nodes, {workload}, environment {environment}"])
+        nodes = f"{len(test.nodes)} {pluralize('node', len(test.nodes))}"
+        terminal.lines([f"{system_class.name} with {nodes}, {workload}, environment {environment}"])
 
     def print_finding(finding: Finding) -> None:
         if not json:

@@ -132,7 +132,7 @@ def _find_scenario_problems(test: Test, scenario: Scenario, custom: Collection[s
 
 def describe_missing_peers(faults: Sequence[str], helpers: Sequence[str]) -> str:
     """Return the message for faults that act between nodes, in a test with one node."""
-    message = f"{', '.join(dict.fromkeys(faults))}: only possible between nodes; use --nodes 2 or more"
+    message = f"{', '.join(dict.fromkeys(faults))}: only possible between nodes; leave it out, or use --nodes 2 or more"
     if helpers and HELPER in fault_type(faults[0]).text_parameters:
         return f"{message}, or aim it at a helper, as in {faults[0]}:{HELPER}={helpers[0]}"
     return message

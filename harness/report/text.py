@@ -12,6 +12,7 @@ import msgspec
 
 from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import ErrorShare, error_shares
@@ -162,7 +163,8 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
     """Return what was tested, the counts, the verdict of each check and the run's files. The last is the next step."""
     level = next((check.isolation.level for check in results.checks.values() if check.isolation), None)
     lines = [
-        f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes",
+        f"tested         {test.tested}, workload {test.workload}, "
+        f"{len(test.nodes)} {test.environment} {pluralize('node', len(test.nodes))}",
         *(f"{label:<14} {text}" for label, text in describe_subject(results, test) if label != "version"),
         *_render_counts(results),
     ]

@@ -55,7 +55,9 @@ async def check_start(fixture: Fixture) -> str:
         raise StepFailed(problem)
     fixture.ready_ns = fixture.environment.now_ns()
     await fixture.mark_files()
-    outcome = f"{len(fixture.test.nodes)} nodes were ready after {(fixture.ready_ns - began_ns) / 1e9:.1f} s"
+    count = len(fixture.test.nodes)
+    subject = "the node was" if count == 1 else f"{count} nodes were"
+    outcome = f"{subject} ready after {(fixture.ready_ns - began_ns) / 1e9:.1f} s"
     helpers = find_helpers(fixture.system)
     return f"{outcome}, with the {pluralize('helper', len(helpers))} {', '.join(helpers)}" if helpers else outcome
 

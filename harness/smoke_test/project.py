@@ -107,7 +107,8 @@ class ProjectSteps:
             hint = f"if it needs more than {limit_s:g} s, raise {describe_setting('startup_timeout')}"
             raise StepFailed(f"{problem}; {hint}")
         self._add_startup_timeout(changed_s)
-        return f"{len(environment.nodes)} nodes are running; the project took {changed_s:.1f} s to start"
+        subject = "the node is" if len(environment.nodes) == 1 else f"{len(environment.nodes)} nodes are"
+        return f"{subject} running; the project took {changed_s:.1f} s to start"
 
     def _add_startup_timeout(self, start_s: float) -> None:
         """Keep a longer timeout from the command line, and raise one that was barely enough."""

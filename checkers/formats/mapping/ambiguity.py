@@ -173,7 +173,7 @@ def _describe_ambiguous_field(fields: FieldMapper, name: str, role: str, problem
     """Return the error message for an ignored field that may have this role, with the flags that resolve it."""
     where = f"{fields.source}:{fields.ignored[name].line}"
     default_name = "value" if role == "result" else role
-    options = f"use --field {role}={name} if it holds the {role}, or else --field {role}={default_name}"
+    options = f"use --field {role}={name} if it holds the {role}, or --field {role}={default_name} if no field does"
     return one_line(f"{where}: {problem}, but the field {format_value(name)} was ignored; {options}")
 
 
@@ -183,7 +183,7 @@ def describe_mapping(fields: FieldMapper) -> str:
 
 
 def _list_notes(fields: FieldMapper) -> Iterator[str]:
-    """Yield a phrase each for the renamed fields, the ignored fields and the skipped lines, if there are any."""
+    """Yield a phrase each for the renamed fields, the ignored fields, assumed outcomes and the skipped lines."""
     renamed = [
         f"{format_value(name)} as {role}" for role, name in fields.names.items() if name not in (role, NATIVE_LEASE)
     ]
@@ -191,6 +191,9 @@ def _list_notes(fields: FieldMapper) -> Iterator[str]:
         yield f"read {', '.join(renamed)}"
     if fields.ignored:
         yield f"ignored {format_values(fields.ignored, 12)}"
+    if fields.unlisted and fields.first_assumed_ok and not {"type", "error"} & fields.names.keys():
+        # An ignored field may hold outcomes in words that only the user knows, such as BOUNCED.
+        yield "took every operation that returned for a success; if a field has the outcomes, use --field type=NAME"
     if fields.annotation_count:
         lines = "1 line" if fields.annotation_count == 1 else f"{fields.annotation_count} lines"
         yield f"skipped {lines} without a process, from line {fields.first_annotation}"

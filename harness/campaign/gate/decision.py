@@ -264,7 +264,8 @@ def _check_failures(failures: Sequence[FailureGroup], known_runs: int, trials: i
     """Return an invalid finding if any failure is not in the baseline, unknown if `trials` is 0, else valid."""
     new = [failure for failure in failures if not failure.known]
     known = [failure for failure in failures if failure.known]
-    accepted = f"{known_runs} known {pluralize('failure', known_runs)} ({len(known)} in the baseline)" if known else ""
+    kinds = f"{len(known)} {pluralize('kind', len(known))}"
+    accepted = f"{known_runs} known {pluralize('failure', known_runs)} of {kinds}" if known else ""
     if new:
         groups = "; ".join(f"{failure.count} x {failure.title}" for failure in new[:5])
         more = f" and {len(new) - 5} more kinds" if len(new) > 5 else ""

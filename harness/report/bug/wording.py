@@ -107,7 +107,7 @@ _REFERENCES = {
 _SHORTHAND = {
     r"\bdisk: (\S+(?: \(writes\))?) disk of ": r"disk (\1) on ",  # "lose disk of n1" sounds as if all data were gone
     r"(?<= s  heal )( +)(\S+) ends$": r"\1the fault `\2` ends",
-    r"(?<=\. )(\d+ of \d+ keys)\.": r"There are violations on \1.",
+    r"(?<=\. )(\d+ of \d+ keys)\.": r"Violations were found on \1.",  # in the runs of earlier releases
     r"possible (states?) when the marked operation returned": r"the \1 that a correct system could have had at `>`",
 }
 """Phrases of stored messages that only splitbrain's users know, and their meanings."""

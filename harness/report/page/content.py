@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from splitbrain.checkers import formats
 from splitbrain.checkers.formats.files import resolve_history_path
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.checkers.history.operation import STATUSES, HistoryError, Operation
 from splitbrain.checkers.inference.check import ModelResult
 from splitbrain.checkers.models import claims_linearizability, name_promise
@@ -383,7 +384,7 @@ def _describe_test(counts: Mapping[Any, int], test: SavedTest) -> str:
     system = describe_system(test.system, test.mutant) if test.system else "unknown system"
     by_status = {status: counts.get(status, 0) for status in STATUSES}
     outcomes = ", ".join(f"{count:,} {status}" for status, count in by_status.items() if count)
-    cluster = f"{test.node_count} {test.environment} nodes, seed {test.seed}"
+    cluster = f"{test.node_count} {test.environment} {pluralize('node', test.node_count)}, seed {test.seed}"
     description = f"{system}, workload {test.workload or 'unknown'}, {cluster}"
     return f"Tested: {description}; {sum(by_status.values()):,} operations: {outcomes or 'none'}"
 

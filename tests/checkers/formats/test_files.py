@@ -115,7 +115,8 @@ def test_what_an_unknown_file_looks_like_is_said(name: str, tmp_path: Path) -> N
     ended = run(file(tmp_path, LIKE[name]))
     assert (ended.exit_code, ended.stdout) == (254, "")
     assert f"is not the start of a known format; it looks like {name.split(',')[0]}" in ended.stderr
-    assert ended.stderr.endswith("; use --format jsonl, json, csv, edn, history-txt or jepsen-log\n")
+    is_table = name.startswith(("CSV", "tab-separated"))
+    assert ("--field f=" if is_table else "--format jsonl") in ended.stderr
     assert ended.stderr.count("\n") == 1
 
 

@@ -238,7 +238,7 @@ def verdict_of(directory):
 
 @pytest.mark.integration
 def test_the_workload_in_the_guide_works(tmp_path):
-    (tmp_path / "jobs.py").write_text(re.findall(r"```python\n(.*?)^```", GUIDE, re.MULTILINE | re.DOTALL)[0])
+    (tmp_path / "jobs.py").write_text(re.findall(r"```python\n(.*?)^```", GUIDE, re.MULTILINE | re.DOTALL)[-1])
     for is_buggy, verdict in ((False, Verdict.VALID), (True, Verdict.INVALID)):
         assert (
             Bench(server.Objects(is_buggy), int(is_buggy)).verdict(str(tmp_path / "jobs.py"), tmp_path).verdict

@@ -159,6 +159,13 @@ def test_the_verdict_names_ignored_fields_and_strict_refuses_them(expect):
     expect("".join(events) + "{:type :invoke, :process 0, :f :read, :late 1}\n", 254, "h:4001: --strict", "--strict")
 
 
+def test_the_output_suggests_a_field_of_outcomes_if_it_has_assumed_success(expect):
+    text = table("f,value,disposition", "write,1,BOUNCED", "read,1,APPLIED")
+    assert "--field type=" in expect(text, 0).stdout
+    assert "--field type=" not in expect(text, 0, options="--ignore disposition").stdout
+    expect(text, 1, options="--field type=disposition --rename APPLIED=ok,BOUNCED=fail")
+
+
 @pytest.mark.parametrize("names", [("write", "read"), ("put", "get"), ("enqueue", "dequeue"), ("get", "get")])
 def test_a_file_without_values_is_never_valid(expect, names):
     expect(table("f", *names), 2, "no operation has a value")

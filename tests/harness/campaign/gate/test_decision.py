@@ -44,7 +44,7 @@ def test_what_is_in_the_baseline_passes_and_is_said(rows):
     mixed = [*rows.many(300), *rows.many(300, "invalid")]
     decision = evaluate_gate(mixed, Gate(), accepting(STALE))
     assert decision.passed
-    assert finding(decision, "failures").reason == "no new failure; 300 known failures (1 in the baseline)"
+    assert finding(decision, "failures").reason == "no new failure; 300 known failures of 1 kind"
     assert decision.statement.endswith("(0 of 300)"), "a known failure says nothing of what is not known"
 
 
