@@ -44,7 +44,7 @@ BESIDE_THE_CODE = [ROOT / name / "README.md" for name in ("checkers", "raft_impl
 DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")), *BESIDE_THE_CODE]
 REFERENCE = sorted((ROOT / "docs" / "reference").glob("*.md"))
 GUIDES = [ROOT / "docs" / name for name in ("campaigns.md", "failures.md")]
-"""Documents whose every command is run."""
+"""Documents whose commands are run by a shell, however long they take."""
 QUICK_S = 30.0
 """Simulated seconds that take no longer than a test may."""
 
@@ -192,11 +192,15 @@ def pin_seed(words: Sequence[str]) -> list[str]:
 @pytest.mark.rotated
 @pytest.mark.parametrize("document", GUIDES, ids=lambda document: document.name)
 def test_a_guide_can_be_followed(document, tmp_path):
-    """Run its blocks in order and in one directory, then its inline commands."""
+    """Run its blocks in order and in one directory, then its inline commands.
+
+    Left out are `git bisect`, which needs a repository, and blocks with prompts, which show a session on real servers.
+    """
     text = document.read_text()
     for name, plan in re.findall(r"`(\w+\.toml)`:\n\n```toml\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
         (tmp_path / name).write_text(plan)
     blocks = [block for block in _BLOCK.findall(text) if "dask" not in block or importlib.util.find_spec("distributed")]
+    blocks = [block for block in blocks if not block.startswith("$ ") and "git bisect" not in block]
     inline = [command for command in _INLINE.findall(text) if " --" in command and not _PLACEHOLDER.search(command)]
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     for block in [*blocks, *inline]:
