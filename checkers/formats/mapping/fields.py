@@ -98,6 +98,8 @@ HTTP_CODE_NAMES = r"(http)?status(code)?|(http|response)?code"
 OUTCOME_NAMES = r"status|outcome|state|ok|success|succeeded|committed"
 ERROR_NAMES = r"exception|timedout|aborted|failed|err(or)?(message|msg|code)"
 """Names of fields that may indicate that an operation did not succeed, such as http_status, outcome or err_msg."""
+FAILURE_WORDS = frozenset({"fail", "failed", "failure", "mismatch", "timeout"})
+"""Outcomes that are recognized in a field of any name. `info` and `error` are left out, because they are log levels."""
 REQUIRED_FIELDS_HINT = (
     "an event needs type, process and f, and a whole operation needs f, start and end; "
     "use --field STANDARD=NAME if a field has another name, or --field f=Input.Op if it is nested"
@@ -439,6 +441,8 @@ def matches_name(name: str, pattern: str) -> bool:
 def _guess_failure_role(name: str, value: object) -> str | None:
     """Return "type" or "error" if the field suggests that its operation did not succeed; otherwise None."""
     if matches_name(name, OUTCOME_NAMES) and OUTCOMES.get(str(_strip_colon(value)).lower(), "ok") != "ok":
+        return "type"
+    if type(value) is str and _strip_colon(value).lower() in FAILURE_WORDS and not matches_name(name, ERROR_NAMES):
         return "type"
     if matches_name(name, HTTP_CODE_NAMES) and re.fullmatch("(?!404)[45][0-9][0-9]", str(value)):
         return "type"

@@ -159,6 +159,18 @@ def test_the_verdict_names_ignored_fields_and_strict_refuses_them(expect):
     expect("".join(events) + "{:type :invoke, :process 0, :f :read, :late 1}\n", 254, "h:4001: --strict", "--strict")
 
 
+@pytest.mark.parametrize(("word", "code"), [("fail", 1), ("FAILED", 0), ("timeout", 0)])
+def test_a_failure_in_a_field_of_any_name_is_not_taken_for_a_success(expect, word, code):
+    text = table("f,value,disposition", f"write,1,{word}", "read,1,ok")
+    expect(text, 254, "--field type=disposition")
+    expect(text, code, options="--field type=disposition")
+    expect(text, 0, options="--ignore disposition")
+
+
+def test_a_log_level_is_not_taken_for_an_outcome(expect):
+    expect(table("f,value,level", "write,1,info", "read,1,info"), 0)
+
+
 def test_the_output_suggests_a_field_of_outcomes_if_it_has_assumed_success(expect):
     text = table("f,value,disposition", "write,1,BOUNCED", "read,1,APPLIED")
     assert "--field type=" in expect(text, 0).stdout
