@@ -98,7 +98,14 @@ HTTP_CODE_NAMES = r"(http)?status(code)?|(http|response)?code"
 OUTCOME_NAMES = r"status|outcome|state|ok|success|succeeded|committed"
 ERROR_NAMES = r"exception|timedout|aborted|failed|err(or)?(message|msg|code)"
 """Names of fields that may indicate that an operation did not succeed, such as http_status, outcome or err_msg."""
-FAILURE_WORDS = frozenset({"fail", "failed", "failure", "mismatch", "timeout"})
+PRIVATE_OUTCOME_NAMES = (
+    r"(op|operation|txn|request|response|commit|final)?(status|outcome|disposition|verdict|fate)"
+    r"|committed|succeeded|acked|acknowledged|rc|(ret|return|result|exit)code|errno"
+)
+"""Names of fields that hold outcomes in the words or codes of the program that wrote the file, such as BOUNCED or 7."""
+FAILURE_WORDS = frozenset(
+    {"fail", "failed", "failure", "mismatch", "timeout", "timed out", "aborted", "rejected", "refused", "denied"}
+)
 """Outcomes that are recognized in a field of any name. `info` and `error` are left out, because they are log levels."""
 REQUIRED_FIELDS_HINT = (
     "an event needs type, process and f, and a whole operation needs f, start and end; "
@@ -145,6 +152,7 @@ class FieldMapper:
         self.dismissed: set[str] = set()  # ignored fields that look like an outcome, for which the user named another
         self.annotation_count = self.first_annotation = 0
         self.first_stated_ok = self.first_assumed_ok = 0  # line numbers: with a status, and without
+        self._first_outcomes: dict[str, object] = {}  # the first value of each field with PRIVATE_OUTCOME_NAMES
         self.first_not_found = 0  # the line of a read whose error was treated as a result of null
         self.doubtful_return: tuple[int, str, object] | None = None  # the line, the field and its value
         self.dropped_line = 0  # the last line, if it was cut off and therefore ignored
@@ -346,21 +354,32 @@ class FieldMapper:
         """Remember the first ignored field which says that a return was no success. A boolean may be a result."""
         for name, value in record.items():
             is_ignored = name not in self.names.values() and name not in self.excluded
-            if is_ignored and value is not False and _guess_failure_role(name, value):
+            if is_ignored and value is not False and self._suspect_failure(name, value):
                 self.doubtful_return = self.doubtful_return or (line, name, value)
 
     def _assume_ok(self, record: Record, line: int) -> None:
         """Treat an operation without a status as successful. Raises HistoryError if an ignored field says otherwise."""
         self.first_assumed_ok = self.first_assumed_ok or line
         for name, value in record.items():
-            role = None if name in self.names.values() or name in self.excluded else _guess_failure_role(name, value)
+            role = None if name in self.names.values() or name in self.excluded else self._suspect_failure(name, value)
             if role in self.overrides:
                 self.dismissed.add(name)
             elif role is not None:
                 current = self.names.get(role, role)
                 problem = f"the field {format_value(name)} says {format_value(value)}, but was ignored"
-                fix = f"use --field {role}={name} if the operation did not succeed, or else --field {role}={current}"
+                fix = f"use --field {role}={name} if it reports the outcome, or else --field {role}={current}"
                 raise HistoryError(one_line(f"{self.source}:{line}: {problem}; {fix}"))
+
+    def _suspect_failure(self, name: str, value: object) -> str | None:
+        """Return "type" or "error" if an ignored field suggests that some operation did not succeed; otherwise None.
+
+        If a field of outcomes has two different values, only the user knows which of the values means success.
+        """
+        if value is not None and matches_name(name, PRIVATE_OUTCOME_NAMES):
+            first = self._first_outcomes.setdefault(name, value)
+            if value != first and not (_is_success(value) and _is_success(first)):
+                return "type"
+        return _guess_failure_role(name, value)
 
     def _split_operation(self, by_role: Record, process: Process, f: str, line: int) -> list[Event]:
         """Return the invocation and the completion of a whole operation.
@@ -448,6 +467,12 @@ def _guess_failure_role(name: str, value: object) -> str | None:
         return "type"
     is_timeout = value is True and matches_name(name, "timeout")  # a number would be the configured timeout
     return "error" if is_timeout or (matches_name(name, ERROR_NAMES) and _is_error(value)) else None
+
+
+def _is_success(outcome: object) -> bool:
+    """Return whether the value is a standard word or an HTTP status for success. A read with 404 has found no key."""
+    word = str(_strip_colon(outcome)).lower()
+    return word == "404" or "ok" in (OUTCOMES.get(word), HTTP_OUTCOMES.get(word))
 
 
 def _infer_outcome(error: object) -> str:

@@ -167,15 +167,61 @@ def test_a_failure_in_a_field_of_any_name_is_not_taken_for_a_success(expect, wor
     expect(text, 0, options="--ignore disposition")
 
 
+@pytest.mark.parametrize("word", ["aborted", "REJECTED", "timed out"])
+def test_a_usual_word_for_a_failure_is_asked_about(expect, word):
+    text = table("f,value,remark", f"write,1,{word}", "read,1,")
+    expect(text, 254, "--field type=remark")
+    expect(text, 0, options="--ignore remark")
+
+
+@pytest.mark.parametrize(
+    ("name", "success", "other"),
+    [("disposition", "APPLIED", "BOUNCED"), ("committed", "yes", "no"), ("rc", 0, 7), ("txnStatus", "ok", "LIMBO")],
+)
+@pytest.mark.parametrize(
+    ("reads", "outcome", "code"),
+    [([2], "fail", 1), ([1, 2], "info", 0)],
+    ids=["would hide a read of a failed write", "would accuse a write that took effect late"],
+)
+def test_outcomes_in_private_words_are_not_taken_for_successes(expect, name, success, other, reads, outcome, code):
+    rows = [f"write,1,{success}", f"write,2,{other}", *(f"read,{value},{success}" for value in reads)]
+    text = table(f"f,value,{name}", *rows)
+    expect(text, 254, f"--field type={name}")
+    expect(text, code, options=f"--field type={name} --rename {success}=ok,{other}={outcome}")
+    expect(text, 1 - code, options=f"--ignore {name}")
+
+
+def test_a_late_outcome_in_private_words_is_asked_about(expect):
+    rows = [*["write,1,APPLIED"] * 5000, "write,2,BOUNCED", "read,2,APPLIED"]
+    expect(table("f,value,disposition", *rows), 254, "h:5002")
+
+
+def test_a_return_with_an_outcome_in_private_words_is_not_accused(expect):
+    operations = [("write", 1, "APPLIED"), ("write", 2, "LIMBO"), ("read", 1, "APPLIED"), ("read", 2, "APPLIED")]
+    events = []
+    for process, (f, value, word) in enumerate(operations):
+        event = {"process": process, "f": f, "value": value}
+        events += [event | {"type": "call"}, event | {"type": "return", "disposition": word}]
+    expect("".join(f"{json.dumps(event)}\n" for event in events), 254, "disposition")
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "second"),
+    [("disposition", "APPLIED", "APPLIED"), ("acked", "yes", ""), ("op_status", 201, 200), ("region", "eu", "us")],
+)
+def test_a_field_that_reports_no_failure_is_not_asked_about(expect, name, first, second):
+    expect(table(f"f,value,{name}", f"write,1,{first}", f"read,1,{second}"), 0)
+
+
 def test_a_log_level_is_not_taken_for_an_outcome(expect):
     expect(table("f,value,level", "write,1,info", "read,1,info"), 0)
 
 
 def test_the_output_suggests_a_field_of_outcomes_if_it_has_assumed_success(expect):
-    text = table("f,value,disposition", "write,1,BOUNCED", "read,1,APPLIED")
+    text = table("f,value,column7", "write,1,BOUNCED", "read,1,APPLIED")
     assert "--field type=" in expect(text, 0).stdout
-    assert "--field type=" not in expect(text, 0, options="--ignore disposition").stdout
-    expect(text, 1, options="--field type=disposition --rename APPLIED=ok,BOUNCED=fail")
+    assert "--field type=" not in expect(text, 0, options="--ignore column7").stdout
+    expect(text, 1, options="--field type=column7 --rename APPLIED=ok,BOUNCED=fail")
 
 
 @pytest.mark.parametrize("names", [("write", "read"), ("put", "get"), ("enqueue", "dequeue"), ("get", "get")])

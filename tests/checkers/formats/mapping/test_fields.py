@@ -135,7 +135,8 @@ def test_operations_are_renamed_once_in_every_format(expect, template):
 
 def test_names_of_whole_operations_and_outcomes_can_be_renamed(expect):
     text = table("f,value,committed", "Store,1,yes", "Store,2,no", "Fetch,2,yes")
-    expect(text, 254, "--rename OLD=NEW")
+    expect(text, 254, "--field type=committed")
+    expect(text, 254, "--rename OLD=NEW", "--ignore committed")
     names = "--rename store=write,Fetch=read --field type=committed"
     expect(text, 254, "--rename yes=OUTCOME", names)
     expect(text, 1, options=f"{names} --rename yes=ok,no=fail")
