@@ -65,6 +65,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     - `ignored` names the fields that are not mapped to a standard field. `possible_keys` names the fields that may be
       part of the key, and `possible_result` a field that may hold results. `field_names` has the file's name for each
       standard field.
+    - `assumes_success` means that the file has no field for outcomes, so operations that returned count as successful.
     - `ambiguous_number` is the line and the text of a CSV cell that may equal another cell only as a number.
     - `unterminated_cas_line` is the last line, if it counts as a cas mismatch although its error may be cut off.
     - `lease_doubt` is set if the file has leases that `history` lacks, because their lengths or units are unknown.
@@ -92,6 +93,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     reload: "Callable[[Conventions, Meter | None], LoadedHistory] | None" = None
     condition_ambiguity: str = ""
     lease_doubt: LeaseDoubt | None = None
+    assumes_success: bool = False
 
     def find_ambiguity_if_valid(self, model: str) -> str:
         """Return the error to report instead of a valid verdict by that model, or ""."""
@@ -177,6 +179,7 @@ def _load(
         possible_keys=ambiguity.list_possible_keys(fields),
         possible_result=ambiguity.find_possible_result(fields),
         field_names=fields.names,
+        assumes_success=fields.assumes_success,
         ambiguous_number=numbers.first_ambiguous if conventions.numbers == "auto" else None,
         unterminated_cas_line=fields.unterminated_cas_line if conventions.failed_cas == "auto" else 0,
         conventions=conventions,

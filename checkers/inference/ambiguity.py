@@ -5,6 +5,7 @@ ambiguous: ModelError then names the options that choose between the readings.
 """
 
 import dataclasses
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import combinations
@@ -60,7 +61,10 @@ def _check_one_reading(check: ModelCheck) -> ModelResult:
     outcome = _run(check)
     try:
         if outcome.result.verdict is Verdict.INVALID:
-            _require_no_other_key(check, outcome.name)
+            columns = _read_varying_columns(check)
+            _require_no_other_key(check, outcome.name, columns)
+            if check.loaded.assumes_success:
+                _require_no_other_outcomes(check.loaded.history, columns)
         outcome = confirm_results(check, outcome)
         _check_ignored_results(check, outcome)
         _require_same_verdict_as_text(check, outcome)
@@ -163,14 +167,45 @@ def _name_ignored_fields(outcome: ModelResult, names: tuple[str, ...]) -> ModelR
     return replace(outcome, result=dataclasses.replace(outcome.result, reason=reason))
 
 
-def _require_no_other_key(check: ModelCheck, model: str) -> None:
+def _read_varying_columns(check: ModelCheck) -> dict[str, Column]:
+    """Return the ignored fields that divide the operations into groups, as a key or an outcome does."""
+    columns = _read_columns(check, check.loaded.possible_keys)
+    return {name: column for name, column in columns if _may_be_key(check.loaded.history, column)}
+
+
+def _require_no_other_outcomes(history: History, columns: Mapping[str, Column]) -> None:
+    """Raise ModelError if an ignored field may say that some operations did not succeed."""
+    for name, column in columns.items():
+        if suspect := _find_possible_failure(history, column):
+            op, value = suspect
+            field = f"the ignored field {format_value(name)} is {format_value(value)}"
+            options = f"use --field {quote(f'type={name}')} if it reports the outcome, or else --ignore {quote(name)}"
+            problem = f"invalid if every operation succeeded, but {field} here"
+            raise ModelError(one_line(f"{history.source}:{op.line}: {problem}; {options}"))
+
+
+def _find_possible_failure(history: History, column: Column) -> tuple[Operation, object] | None:
+    """Return the first operation whose value in the column may mean that it failed, and that value.
+
+    In a field of outcomes, at least half of the updates share one value, which means success. A value of a query that
+    returned something cannot mean failure either. That rules out fields such as the client's region.
+    """
+    pairs = list(zip(history, column, strict=True))
+    of_updates = Counter(value for op, value in pairs if _may_update(op))
+    usual, count = of_updates.most_common(1)[0]
+    if 2 * count < of_updates.total():
+        return None
+    successes = {usual, *(value for op, value in pairs if op.f in QUERIES and op.result is not None)}
+    return next(((op, value) for op, value in pairs if value not in successes), None)
+
+
+def _may_update(op: Operation) -> bool:
+    return op.f == "txn" or op.f not in QUERIES
+
+
+def _require_no_other_key(check: ModelCheck, model: str, columns: Mapping[str, Column]) -> None:
     """Raise ModelError unless the history stays invalid with other keys. Raises BudgetExceededError."""
     history = check.loaded.history
-    columns = {
-        name: column
-        for name, column in _read_columns(check, check.loaded.possible_keys)
-        if _may_be_key(history, column)
-    }
     for names in _list_subsets([*columns]):
         keys = zip(*(columns[name] for name in names), strict=True)
         operations = [replace(op, key=(op.key, *key)) for op, key in zip(history, keys, strict=True)]
@@ -206,7 +241,7 @@ def _read_columns(check: ModelCheck, names: Sequence[str]) -> Iterator[tuple[str
 def _may_be_key(history: History, column: Column) -> bool:
     """Return false if the values are all equal, all different like the IDs of requests, or absent from all updates."""
     pairs = zip(history, column, strict=True)
-    is_in_update = any(value is not None for op, value in pairs if op.f == "txn" or op.f not in QUERIES)
+    is_in_update = any(value is not None for op, value in pairs if _may_update(op))
     return is_in_update and 1 < len(set(column)) < len(column)
 
 
@@ -225,6 +260,8 @@ def _advise(check: ModelCheck, names: Sequence[str], columns: Mapping[str, Colum
     advice = f"as {'part of ' if known else ''}the key; use --field {quote(f'key={key}')} if so"
     if len(names) == 1 and any(type(value) is Boolean or value in (None, "") for value in columns[names[0]]):
         advice += f", --field {quote(f'type={names[0]}')} or {quote(f'error={names[0]}')} if it reports the outcome"
+    elif len(names) == 1 and check.loaded.assumes_success:
+        advice += f", --field {quote(f'type={names[0]}')} if it reports the outcome"
     return f"{advice}, or else --ignore {quote(','.join(names))}"
 
 

@@ -6,6 +6,7 @@ from shlex import quote
 
 from splitbrain.checkers.formats.mapping.fields import (
     NATIVE_LEASE,
+    OPERATION_ALIASES,
     OUTCOMES,
     QUERIES,
     RESULT_NAMES,
@@ -102,12 +103,14 @@ def _find_operation_without_results(history: History, names: frozenset[str], bla
 
 def find_ambiguity(fields: FieldMapper) -> str:
     """Return an error message if an invalid verdict could be due to a misread or ignored field; otherwise ""."""
-    if fields.first_stated_ok and fields.first_assumed_ok and "type" not in fields.overrides:
+    # Naming a field that is recognized anyway, such as `status`, confirms that its empty cells mean success.
+    is_confirmed = matches_name(fields.overrides.get("type", ""), f"type|{OPERATION_ALIASES['type']}")
+    if fields.first_stated_ok and fields.first_assumed_ok and not is_confirmed:
         where = f"{fields.source}:{fields.first_assumed_ok}"
         name = fields.names["type"]
         return one_line(
             f"{where}: no {format_value(name)}, unlike line {fields.first_stated_ok}, "
-            f"and invalid if that means success; write ok, fail or info, or confirm with --field type={name}"
+            f"and invalid if that means success; say what it means with --rename null=ok, null=fail or null=info"
         )
     if fields.doubtful_return:
         line, name, value = fields.doubtful_return
@@ -191,7 +194,7 @@ def _list_notes(fields: FieldMapper) -> Iterator[str]:
         yield f"read {', '.join(renamed)}"
     if fields.ignored:
         yield f"ignored {format_values(fields.ignored, 12)}"
-    if fields.unlisted and fields.first_assumed_ok and not {"type", "error"} & fields.names.keys():
+    if fields.unlisted and fields.assumes_success:
         # An ignored field may hold outcomes in words that only the user knows, such as BOUNCED.
         yield "took every operation that returned for a success; if a field has the outcomes, use --field type=NAME"
     if fields.annotation_count:

@@ -100,12 +100,13 @@ ERROR_NAMES = r"exception|timedout|aborted|failed|err(or)?(message|msg|code)"
 """Names of fields that may indicate that an operation did not succeed, such as http_status, outcome or err_msg."""
 PRIVATE_OUTCOME_NAMES = (
     r"(op|operation|txn|request|response|commit|final)?(status|outcome|disposition|verdict|fate)"
-    r"|committed|succeeded|acked|acknowledged|rc|(ret|return|result|exit)code|errno"
+    r"|committed|succeeded|stored|ack(ed)?|acknowledged|rc|(ret|return|result|exit)code|errno"
 )
 """Names of fields that hold outcomes in the words or codes of the program that wrote the file, such as BOUNCED or 7."""
-FAILURE_WORDS = frozenset(
-    {"fail", "failed", "failure", "mismatch", "timeout", "timed out", "aborted", "rejected", "refused", "denied"}
-)
+FAILURE_WORDS = frozenset({
+    "fail", "failed", "failure", "mismatch", "timeout", "timed out",
+    "aborted", "rolled back", "rejected", "refused", "denied",
+})  # fmt: skip
 """Outcomes that are recognized in a field of any name. `info` and `error` are left out, because they are log levels."""
 REQUIRED_FIELDS_HINT = (
     "an event needs type, process and f, and a whole operation needs f, start and end; "
@@ -176,6 +177,11 @@ class FieldMapper:
         return all(matches_name(self.names.get(role, ""), pattern) for role, pattern in layout.items())
 
     @property
+    def assumes_success(self) -> bool:
+        """Whether operations count as successful because no field is mapped to outcomes or to errors."""
+        return bool(self.first_assumed_ok) and not {"type", "error"} & self.names.keys()
+
+    @property
     def unlisted(self) -> dict[str, IgnoredField]:
         """The ignored fields that the user has not excluded."""
         return {name: field for name, field in self.ignored.items() if name not in self.excluded}
@@ -197,6 +203,8 @@ class FieldMapper:
         return f.lower() if type(f) is str and (self.are_operations or self._has_returns) else f
 
     def _look_up(self, name: object) -> str | None:
+        if name is None and "null" in self.renames:
+            return self.renames["null"]
         text = str(_strip_colon(name))
         return self.renames.get(text) or self.renames.get(text.lower())
 
@@ -208,7 +216,8 @@ class FieldMapper:
         record = self.learn_fields(record)
         by_role = {role: record[name] for role, name in self.names.items() if name in record}
         has_other_fields = len(by_role) < len(record)
-        if self.renames and "type" in by_role and (renamed := self._look_up(by_role["type"])) in TYPES:
+        has_type = "type" in (self.names if self.are_operations else by_role)  # an operation may omit a null outcome
+        if self.renames and has_type and (renamed := self._look_up(by_role.get("type"))) in TYPES:
             by_role["type"] = renamed
         if self.defaults:
             self._fill_defaults(by_role)
@@ -365,9 +374,8 @@ class FieldMapper:
             if role in self.overrides:
                 self.dismissed.add(name)
             elif role is not None:
-                current = self.names.get(role, role)
                 problem = f"the field {format_value(name)} says {format_value(value)}, but was ignored"
-                fix = f"use --field {role}={name} if it reports the outcome, or else --field {role}={current}"
+                fix = f"use --field {role}={name} if it reports the outcome, or else --ignore {quote(name)}"
                 raise HistoryError(one_line(f"{self.source}:{line}: {problem}; {fix}"))
 
     def _suspect_failure(self, name: str, value: object) -> str | None:

@@ -213,6 +213,49 @@ def test_a_field_that_reports_no_failure_is_not_asked_about(expect, name, first,
     expect(table(f"f,value,{name}", f"write,1,{first}", f"read,1,{second}"), 0)
 
 
+LATE_WRITE = ["write,1,{0}", "write,2,{1}", "read,1,{0}", "read,2,{0}"]  # valid only if write 2 is indeterminate
+
+
+@pytest.mark.parametrize(("usual", "other"), [("A", "L"), ("", "gave up"), ("true", "false"), ("0", "7")])
+def test_a_field_of_any_name_is_asked_about_if_it_may_excuse_a_violation(expect, usual, other):
+    text = table("f,value,column7", *(row.format(usual, other) for row in LATE_WRITE))
+    expect(text, 254, "type=column7")
+    expect(text, 0, options=f"--field type=column7 --rename '{usual or 'null'}=ok,{other}=info'")
+    expect(text, 1, options="--ignore column7")
+
+
+def test_a_possible_failure_outside_the_counterexample_is_asked_about(expect):
+    rows = ["write,1,L", "write,3,A", "write,1,A", "write,2,A", "read,1,A"]
+    expect(table("f,value,column7", *rows), 254, "type=column7")
+
+
+@pytest.mark.parametrize(
+    "values", ["abbaaa", "axbxxc", "axaxxa"], ids=["also on a read", "no usual value", "equal in all updates"]
+)
+def test_a_field_that_cannot_excuse_a_counterexample_leaves_it_invalid(expect, values):
+    rows = ["write,1", "read,1", "write,2", "read,2", "read,1", "write,9"]
+    expect(table("f,value,column7", *map(",".join, zip(rows, values, strict=True))), 1)
+
+
+@pytest.mark.parametrize("name", ["status", "column7"])
+def test_an_empty_outcome_means_what_the_user_says(expect, name):
+    text = table(f"f,value,{name}", *(row.format("ok", "") for row in LATE_WRITE))
+    mapping = "" if name == "status" else f"--field type={name}"
+    expect(text, 254, "null=info", mapping)
+    expect(text, 0, options=f"{mapping} --rename null=info")
+    expect(text, 1, options=f"{mapping} --rename null=ok")
+
+
+@pytest.mark.parametrize("outcome", [{"stored": None}, {}])
+def test_a_null_or_missing_outcome_in_json_can_be_renamed(expect, outcome):
+    calls = [("write", 1), ("write", 2), ("read", 1), ("read", 2)]
+    records = [{"f": f, "value": value, "start": 10 * n, "end": 10 * n + 5} for n, (f, value) in enumerate(calls)]
+    lines = [json.dumps(record | (outcome if n == 1 else {"stored": True})) for n, record in enumerate(records)]
+    text = "\n".join([*lines, ""])
+    expect(text, 254, "null=info", "--field type=stored")
+    expect(text, 0, options="--field type=stored --rename null=info")
+
+
 def test_a_log_level_is_not_taken_for_an_outcome(expect):
     expect(table("f,value,level", "write,1,info", "read,1,info"), 0)
 
