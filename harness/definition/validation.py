@@ -203,13 +203,13 @@ def _find_number_problems(test: Test) -> list[str]:
     out_of_range = [(name, value) for name, value in values.items() if not 0 < value <= MAX_SECONDS]
     errors = [f"{name} {value:g}: must be greater than 0 and at most {MAX_SECONDS:g}" for name, value in out_of_range]
     if not 0 <= test.writers <= MIN_WRITERS:
-        errors.append(f"writers {test.writers:g}: must be 0 to {MIN_WRITERS}")
+        errors.append(f"writers {short(str(test.writers))}: must be 0 to {MIN_WRITERS}")
     return errors
 
 
 def find_seed_problems(seed: int) -> list[str]:
     """Return an error message if the seed is out of range, else an empty list."""
-    return [f"--seed {seed:.12g}: must be at most {MAX_SEED}"] if abs(seed) > MAX_SEED else []
+    return [f"--seed {short(str(seed))}: must be at most {MAX_SEED}"] if abs(seed) > MAX_SEED else []
 
 
 def _find_nemesis_problems(specs: Sequence[NemesisSpec], custom: Collection[str] | None) -> list[str]:
