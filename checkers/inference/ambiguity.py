@@ -187,15 +187,18 @@ def _require_no_other_outcomes(history: History, columns: Mapping[str, Column]) 
 def _find_possible_failure(history: History, column: Column) -> tuple[Operation, object] | None:
     """Return the first operation whose value in the column may mean that it failed, and that value.
 
-    In a field of outcomes, at least half of the updates share one value, which means success. A value of a query that
-    returned something cannot mean failure either. That rules out fields such as the client's region.
+    In a field of outcomes, at least half of the updates share one value. A value of a query that returned something
+    means success, which rules out fields such as the client's region. If no update has such a value, the most common
+    value of the updates is taken to mean success.
     """
     pairs = list(zip(history, column, strict=True))
     of_updates = Counter(value for op, value in pairs if _may_update(op))
     usual, count = of_updates.most_common(1)[0]
     if 2 * count < of_updates.total():
         return None
-    successes = {usual, *(value for op, value in pairs if op.f in QUERIES and op.result is not None)}
+    successes = {value for op, value in pairs if op.f in QUERIES and op.result is not None}
+    if successes.isdisjoint(of_updates):
+        successes.add(usual)
     return next(((op, value) for op, value in pairs if value not in successes), None)
 
 

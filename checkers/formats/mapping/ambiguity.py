@@ -107,7 +107,7 @@ def find_ambiguity(fields: FieldMapper) -> str:
     is_confirmed = matches_name(fields.overrides.get("type", ""), f"type|{OPERATION_ALIASES['type']}")
     if fields.first_stated_ok and fields.first_assumed_ok and not is_confirmed:
         where = f"{fields.source}:{fields.first_assumed_ok}"
-        name = fields.names["type"]
+        name = fields.names.get("type", "type")
         return one_line(
             f"{where}: no {format_value(name)}, unlike line {fields.first_stated_ok}, "
             f"and invalid if that means success; say what it means with --rename null=ok, null=fail or null=info"

@@ -203,10 +203,16 @@ class FieldMapper:
         return f.lower() if type(f) is str and (self.are_operations or self._has_returns) else f
 
     def _look_up(self, name: object) -> str | None:
-        if name is None and "null" in self.renames:
-            return self.renames["null"]
         text = str(_strip_colon(name))
         return self.renames.get(text) or self.renames.get(text.lower())
+
+    def _rename_type(self, by_role: dict[str, Any]) -> None:
+        """Apply `renames` to the type. A missing outcome is called `null`, unless an error gives the outcome."""
+        renamed = self._look_up(by_role["type"]) if "type" in by_role else None
+        if self.are_operations and by_role.get("type") is None and not _is_error(by_role.get("error")):
+            renamed = self.renames.get("null", renamed)
+        if renamed in TYPES:
+            by_role["type"] = renamed
 
     def to_events(self, record: Record, line: int) -> Sequence[Event]:
         """Return the events of a record: none, one, or a call and its completion. Raises HistoryError.
@@ -216,9 +222,8 @@ class FieldMapper:
         record = self.learn_fields(record)
         by_role = {role: record[name] for role, name in self.names.items() if name in record}
         has_other_fields = len(by_role) < len(record)
-        has_type = "type" in (self.names if self.are_operations else by_role)  # an operation may omit a null outcome
-        if self.renames and has_type and (renamed := self._look_up(by_role.get("type"))) in TYPES:
-            by_role["type"] = renamed
+        if self.renames:
+            self._rename_type(by_role)
         if self.defaults:
             self._fill_defaults(by_role)
         if self.are_operations is False and self.must_see_every_record:

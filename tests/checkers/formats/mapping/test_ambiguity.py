@@ -256,6 +256,23 @@ def test_a_null_or_missing_outcome_in_json_can_be_renamed(expect, outcome):
     expect(text, 0, options="--field type=stored --rename null=info")
 
 
+@pytest.mark.parametrize("outcome", ["ok", "fail"])
+def test_an_error_decides_the_outcome_even_if_an_empty_status_is_renamed(expect, outcome):
+    text = table("f,value,status,error", *(row.format("ok,", ",timeout") for row in LATE_WRITE))
+    expect(text, 0, options=f"--rename null={outcome}")
+
+
+def test_null_is_renamed_in_a_file_without_any_status(expect):
+    text = table("f,value", "write,1", "write,2", "read,1")
+    expect(text, 1, options="--rename null=ok")
+    expect(text, 2, options="--rename null=info")
+
+
+@pytest.mark.parametrize("rows", [["write,2,L", "write,1,A"], ["write,3,L", "write,2,L", "write,1,A"]])
+def test_possible_failures_are_asked_about_even_if_most_updates_have_them(expect, rows):
+    expect(table("f,value,column7", *rows, "read,1,A", "read,2,A"), 254, "type=column7")
+
+
 def test_a_log_level_is_not_taken_for_an_outcome(expect):
     expect(table("f,value,level", "write,1,info", "read,1,info"), 0)
 
