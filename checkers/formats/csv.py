@@ -16,12 +16,8 @@ from itertools import chain
 
 import msgspec
 
-from splitbrain.checkers.formats.mapping.fields import (
-    OPERATION_ALIASES,
-    REQUIRED_FIELDS_HINT,
-    FieldMapper,
-    matches_name,
-)
+from splitbrain.checkers.formats.mapping.fields import OPERATION_ALIASES, REQUIRED_FIELDS_HINT, FieldMapper
+from splitbrain.checkers.formats.mapping.names import matches_name
 from splitbrain.checkers.history.limits import FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 

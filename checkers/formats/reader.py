@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain, compress, islice, pairwise
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -31,6 +32,7 @@ from splitbrain.checkers.formats.mapping.conventions import (
 )
 from splitbrain.checkers.formats.mapping.fields import FieldMapper
 from splitbrain.checkers.formats.mapping.leases import LeaseConverter, LeaseDoubt, find_lease_field, settle_leases
+from splitbrain.checkers.formats.mapping.suspects import Suspect
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
@@ -49,6 +51,14 @@ JOINED_LOGS_NOTE = (
 )
 
 
+class Reloader(Protocol):
+    """A function that reads a file again, and gives the operations that the `suspects` mark another outcome."""
+
+    def __call__(
+        self, conventions: Conventions, meter: Meter | None, suspects: Sequence[Suspect] = ()
+    ) -> "LoadedHistory": ...
+
+
 class LoadedHistory(msgspec.Struct, frozen=True):
     """A history, and what was learned about its file.
 
@@ -65,7 +75,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     - `ignored` names the fields that are not mapped to a standard field. `possible_keys` names the fields that may be
       part of the key, and `possible_result` a field that may hold results. `field_names` has the file's name for each
       standard field.
-    - `assumes_success` means that the file has no field for outcomes, so operations that returned count as successful.
+    - `suspects` are the ways in which an ignored field may say that some operations did not succeed.
     - `ambiguous_number` is the line and the text of a CSV cell that may equal another cell only as a number.
     - `unterminated_cas_line` is the last line, if it counts as a cas mismatch although its error may be cut off.
     - `lease_doubt` is set if the file has leases that `history` lacks, because their lengths or units are unknown.
@@ -90,10 +100,10 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     ambiguous_number: tuple[int, str] | None = None
     unterminated_cas_line: int = 0
     conventions: Conventions = DEFAULT_CONVENTIONS
-    reload: "Callable[[Conventions, Meter | None], LoadedHistory] | None" = None
+    reload: Reloader | None = None
     condition_ambiguity: str = ""
     lease_doubt: LeaseDoubt | None = None
-    assumes_success: bool = False
+    suspects: tuple[Suspect, ...] = ()
 
     def find_ambiguity_if_valid(self, model: str) -> str:
         """Return the error to report instead of a valid verdict by that model, or ""."""
@@ -133,11 +143,16 @@ def load(
 
 
 def _load(
-    path: Path | str, copy: PipeCopy, limits: FileLimits, conventions: Conventions, meter: Meter | None
+    path: Path | str,
+    copy: PipeCopy,
+    limits: FileLimits,
+    conventions: Conventions,
+    meter: Meter | None,
+    suspects: Sequence[Suspect] = (),
 ) -> LoadedHistory:
     form = conventions.form
     reload = partial(_load, path, copy, limits)
-    fields = FieldMapper(str(path), conventions.fields, conventions.renames, conventions.ignore)
+    fields = FieldMapper(str(path), conventions.fields, conventions.renames, conventions.ignore, suspects)
     recording = Recording(str(path), meter, limits)
     numbers = NumberCells(as_text=conventions.numbers == "text")
     leases = LeaseConverter(fields, conventions)
@@ -154,9 +169,9 @@ def _load(
         batches = map(leases.convert, batches) if leases.is_needed else batches
         keyed = _add_batches(recording, batches, form, conventions, fields, meter)
     if numbers.exist and conventions.numbers == "auto" and {"append", "get"} <= recording.names.keys():
-        return reload(replace(conventions, numbers="text"), meter)
+        return reload(replace(conventions, numbers="text"), meter, suspects)
     if (lease_field := find_lease_field(fields, conventions)) is not None:
-        return reload(replace(conventions, fields=conventions.fields | {"lease": lease_field}), meter)
+        return reload(replace(conventions, fields=conventions.fields | {"lease": lease_field}), meter, suspects)
     recording.replies_have_keys = fields.calls.has_late_keys
     recording.has_sequential_processes = not fields.has_porcupine_operations
     fields.require_complete(len(recording))
@@ -179,7 +194,7 @@ def _load(
         possible_keys=ambiguity.list_possible_keys(fields),
         possible_result=ambiguity.find_possible_result(fields),
         field_names=fields.names,
-        assumes_success=fields.assumes_success,
+        suspects=ambiguity.list_suspects(fields),
         ambiguous_number=numbers.first_ambiguous if conventions.numbers == "auto" else None,
         unterminated_cas_line=fields.unterminated_cas_line if conventions.failed_cas == "auto" else 0,
         conventions=conventions,

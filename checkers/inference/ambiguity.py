@@ -5,7 +5,6 @@ ambiguous: ModelError then names the options that choose between the readings.
 """
 
 import dataclasses
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import combinations
@@ -22,9 +21,10 @@ from splitbrain.checkers.formats.reader import LoadedHistory
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import format_value, format_values, one_line
 from splitbrain.checkers.history.steps import normalize_action
-from splitbrain.checkers.history.values import Boolean, to_json_value
+from splitbrain.checkers.history.values import Boolean, Map, to_json_value
 from splitbrain.checkers.inference.check import MAX_OPERATIONS_FOR_HINT, ModelCheck, ModelResult
 from splitbrain.checkers.inference.leases import confirm_leases
+from splitbrain.checkers.inference.outcomes import confirm_outcomes
 from splitbrain.checkers.inference.recheck import recheck, reload
 from splitbrain.checkers.inference.results import confirm_results, resolve_names
 from splitbrain.checkers.models import ModelError
@@ -61,10 +61,8 @@ def _check_one_reading(check: ModelCheck) -> ModelResult:
     outcome = _run(check)
     try:
         if outcome.result.verdict is Verdict.INVALID:
-            columns = _read_varying_columns(check)
-            _require_no_other_key(check, outcome.name, columns)
-            if check.loaded.assumes_success:
-                _require_no_other_outcomes(check.loaded.history, columns)
+            _require_no_other_key(check, outcome.name)
+        confirm_outcomes(check, outcome.result.verdict)
         outcome = confirm_results(check, outcome)
         _check_ignored_results(check, outcome)
         _require_same_verdict_as_text(check, outcome)
@@ -80,7 +78,7 @@ def _check_one_reading(check: ModelCheck) -> ModelResult:
 
 
 def _run(check: ModelCheck) -> ModelResult:
-    """Run the check. If nothing succeeded, the model does not matter. A refusal gains advice if `--empty` avoids it."""
+    """Run the check. If nothing succeeded, the model does not matter. A refusal may gain advice on options."""
     history = check.loaded.history
     try:
         return check.run()
@@ -89,7 +87,7 @@ def _run(check: ModelCheck) -> ModelResult:
         if fits_several and not any(op.status == "ok" for op in history.columns.examples):
             result = Result(verdict=Verdict.UNKNOWN, reason=NONE_COMPLETED, engine="none", operations=len(history))
             return ModelResult("", result, ())
-        if hint := _suggest_empty_marker(check):
+        if hint := _suggest_nested_fields(check.loaded) or _suggest_empty_marker(check):
             raise ModelError(f"{error}; {hint}") from error
         raise
 
@@ -127,6 +125,16 @@ def _require_same_verdict_as_text(check: ModelCheck, outcome: ModelResult) -> No
         line, cell = ambiguous
         problem = f"{verdict} if cells such as {format_value(cell)} are numbers, but {other} if they are text"
         raise ModelError(f"{check.loaded.history.source}:{line}: {problem}; use --numbers numeric or --numbers text")
+
+
+def _suggest_nested_fields(loaded: LoadedHistory) -> str:
+    """Return a hint if even updates return maps, which suggests that the field of results holds whole replies."""
+    name = loaded.field_names.get("result")
+    updates = (op for op in loaded.history.columns.examples if op.f not in QUERIES)
+    if name is None or not any(isinstance(op.result, Map) and not op.echoed for op in updates):
+        return ""
+    options = f"--field {quote(f'result={name}.NAME')} or --field {quote(f'type={name}.NAME')}"
+    return one_line(f"all of {format_value(name)} was read as the result, so select a nested field with {options}")
 
 
 def _suggest_empty_marker(check: ModelCheck) -> str:
@@ -167,48 +175,11 @@ def _name_ignored_fields(outcome: ModelResult, names: tuple[str, ...]) -> ModelR
     return replace(outcome, result=dataclasses.replace(outcome.result, reason=reason))
 
 
-def _read_varying_columns(check: ModelCheck) -> dict[str, Column]:
-    """Return the ignored fields that divide the operations into groups, as a key or an outcome does."""
-    columns = _read_columns(check, check.loaded.possible_keys)
-    return {name: column for name, column in columns if _may_be_key(check.loaded.history, column)}
-
-
-def _require_no_other_outcomes(history: History, columns: Mapping[str, Column]) -> None:
-    """Raise ModelError if an ignored field may say that some operations did not succeed."""
-    for name, column in columns.items():
-        if suspect := _find_possible_failure(history, column):
-            op, value = suspect
-            field = f"the ignored field {format_value(name)} is {format_value(value)}"
-            options = f"use --field {quote(f'type={name}')} if it reports the outcome, or else --ignore {quote(name)}"
-            problem = f"invalid if every operation succeeded, but {field} here"
-            raise ModelError(one_line(f"{history.source}:{op.line}: {problem}; {options}"))
-
-
-def _find_possible_failure(history: History, column: Column) -> tuple[Operation, object] | None:
-    """Return the first operation whose value in the column may mean that it failed, and that value.
-
-    In a field of outcomes, at least half of the updates share one value. A value of a query that returned something
-    means success, which rules out fields such as the client's region. If no update has such a value, the most common
-    value of the updates is taken to mean success.
-    """
-    pairs = list(zip(history, column, strict=True))
-    of_updates = Counter(value for op, value in pairs if _may_update(op))
-    usual, count = of_updates.most_common(1)[0]
-    if 2 * count < of_updates.total():
-        return None
-    successes = {value for op, value in pairs if op.f in QUERIES and op.result is not None}
-    if successes.isdisjoint(of_updates):
-        successes.add(usual)
-    return next(((op, value) for op, value in pairs if value not in successes), None)
-
-
-def _may_update(op: Operation) -> bool:
-    return op.f == "txn" or op.f not in QUERIES
-
-
-def _require_no_other_key(check: ModelCheck, model: str, columns: Mapping[str, Column]) -> None:
+def _require_no_other_key(check: ModelCheck, model: str) -> None:
     """Raise ModelError unless the history stays invalid with other keys. Raises BudgetExceededError."""
     history = check.loaded.history
+    candidates = _read_columns(check, check.loaded.possible_keys)
+    columns = {name: column for name, column in candidates if _may_be_key(history, column)}
     for names in _list_subsets([*columns]):
         keys = zip(*(columns[name] for name in names), strict=True)
         operations = [replace(op, key=(op.key, *key)) for op, key in zip(history, keys, strict=True)]
@@ -244,7 +215,7 @@ def _read_columns(check: ModelCheck, names: Sequence[str]) -> Iterator[tuple[str
 def _may_be_key(history: History, column: Column) -> bool:
     """Return false if the values are all equal, all different like the IDs of requests, or absent from all updates."""
     pairs = zip(history, column, strict=True)
-    is_in_update = any(value is not None for op, value in pairs if _may_update(op))
+    is_in_update = any(value is not None for op, value in pairs if op.f == "txn" or op.f not in QUERIES)
     return is_in_update and 1 < len(set(column)) < len(column)
 
 
@@ -261,11 +232,14 @@ def _advise(check: ModelCheck, names: Sequence[str], columns: Mapping[str, Colum
     known = check.loaded.field_names.get("key")
     key = ",".join([known, *names] if known else names)
     advice = f"as {'part of ' if known else ''}the key; use --field {quote(f'key={key}')} if so"
-    if len(names) == 1 and any(type(value) is Boolean or value in (None, "") for value in columns[names[0]]):
+    if len(names) == 1 and _may_hold_outcomes(check.loaded, names[0], columns[names[0]]):
         advice += f", --field {quote(f'type={names[0]}')} or {quote(f'error={names[0]}')} if it reports the outcome"
-    elif len(names) == 1 and check.loaded.assumes_success:
-        advice += f", --field {quote(f'type={names[0]}')} if it reports the outcome"
     return f"{advice}, or else --ignore {quote(','.join(names))}"
+
+
+def _may_hold_outcomes(loaded: LoadedHistory, name: str, column: Column) -> bool:
+    is_suspect = any(suspect.name == name for suspect in loaded.suspects)
+    return is_suspect or any(type(value) is Boolean or value in (None, "") for value in column)
 
 
 def warn_of_missing_updates(history: History, result: Result) -> str:

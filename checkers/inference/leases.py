@@ -11,8 +11,8 @@ from shlex import quote
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.mapping.fields import matches_name
 from splitbrain.checkers.formats.mapping.leases import UNKNOWN_UNIT, LeaseDoubt, find_unit
+from splitbrain.checkers.formats.mapping.names import matches_name
 from splitbrain.checkers.formats.reader import LoadedHistory
 from splitbrain.checkers.history.display import format_value, one_line
 from splitbrain.checkers.history.leases import FOREVER

@@ -14,23 +14,20 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.mapping.empty_marker import OVERWRITES
-from splitbrain.checkers.formats.mapping.fields import HTTP_OUTCOMES, OUTCOMES
+from splitbrain.checkers.formats.mapping.outcomes import HTTP_OUTCOMES, OUTCOMES
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.operations import RecordedOperations, iter_outlines
 from splitbrain.checkers.history.display import UPDATES, format_value, format_values, one_line
 from splitbrain.checkers.history.values import FALSE, TRUE, Boolean, Map
 from splitbrain.checkers.inference import updates as meanings
 from splitbrain.checkers.inference.check import ModelCheck, ModelResult
-from splitbrain.checkers.inference.recheck import require_budget
+from splitbrain.checkers.inference.recheck import make_small_meter, require_budget
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.properties import EVENTUAL, is_property_model
 from splitbrain.checkers.models.replies.normalize import DELETES
 from splitbrain.checkers.result import Verdict
 
 UPDATE_NAMES = UPDATES | DELETES | {"cas", "transfer"}
-# The budget for trying one meaning.
-STEPS = 200_000
-STEPS_PER_OPERATION = 200
 
 EMPTY_REPLIES = ("", (), Map({}))  # such as the zero values of Go
 
@@ -241,8 +238,7 @@ def _has_one_acknowledgement(results: Collection[object]) -> bool:
 
 def _recheck(check: ModelCheck, outcome: ModelResult, results: dict[str, str]) -> tuple[Verdict, ModelResult]:
     """Check the history with these meanings. If the check refuses it, that counts as invalid."""
-    steps = STEPS + STEPS_PER_OPERATION * len(check.loaded.history)
-    meter = check.meter.part(steps=check.meter.at_most(steps))
+    meter = make_small_meter(check)
     try:
         rechecked = replace(
             check, model=outcome.name, meter=meter, engine="auto", all_keys=False, results=check.results | results

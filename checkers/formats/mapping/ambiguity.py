@@ -7,13 +7,14 @@ from shlex import quote
 from splitbrain.checkers.formats.mapping.fields import (
     NATIVE_LEASE,
     OPERATION_ALIASES,
-    OUTCOMES,
     QUERIES,
     RESULT_NAMES,
     FieldMapper,
-    matches_name,
 )
 from splitbrain.checkers.formats.mapping.leases import is_named_like_lease
+from splitbrain.checkers.formats.mapping.names import matches_name
+from splitbrain.checkers.formats.mapping.outcomes import OUTCOMES
+from splitbrain.checkers.formats.mapping.suspects import Suspect, advise_on_outcomes
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.history.display import UPDATES, format_value, format_values, one_line
 from splitbrain.checkers.history.values import TRUE
@@ -31,16 +32,24 @@ SUCCESS_NAMES = rf"{RESULT_NAMES}|ok|success|succeeded|swapped|applied|acquired|
 
 def list_possible_keys(fields: FieldMapper) -> tuple[str, ...]:
     """Return the ignored fields that may be the key or part of it."""
-    if fields.overrides.get("key") == "key" and fields.paths.list_missing("key"):  # this says that there is no key
-        return ()
     return tuple(
         name
         for name, (_, value, event) in fields.unlisted.items()
-        if name not in fields.dismissed
-        and not _is_metadata(name)
-        and not (_has_no_results(fields) and matches_name(name, SUCCESS_NAMES))
+        if _may_matter(fields, name)
         and (fields.are_operations or event.type == "invoke" or not isinstance(value, list | dict))
     )
+
+
+def list_suspects(fields: FieldMapper) -> tuple[Suspect, ...]:
+    """Return the ways in which the values of ignored fields may say that some operations did not succeed."""
+    return tuple(suspect for suspect in fields.value_counts.list_suspects() if _may_matter(fields, suspect.name))
+
+
+def _may_matter(fields: FieldMapper, name: str) -> bool:
+    """Return false if the name of an ignored field is harmless, or if the user has answered a question about it."""
+    has_no_key = fields.overrides.get("key") == "key" and fields.paths.list_missing("key")
+    is_no_result = _has_no_results(fields) and matches_name(name, SUCCESS_NAMES)
+    return not (has_no_key or is_no_result or name in fields.dismissed or _is_metadata(name))
 
 
 def find_possible_result(fields: FieldMapper) -> str | None:
@@ -115,8 +124,7 @@ def find_ambiguity(fields: FieldMapper) -> str:
     if fields.doubtful_return:
         line, name, value = fields.doubtful_return
         problem = f"invalid if this operation succeeded, but the ignored {format_value(name)} is {format_value(value)}"
-        options = f"use --field {quote(f'error={name}')} if it reports errors, or else --ignore {quote(name)}"
-        return one_line(f"{fields.source}:{line}: {problem}; {options}")
+        return one_line(f"{fields.source}:{line}: {problem}; {advise_on_outcomes(name, 'error')}")
     if fields.first_not_found and "error" not in fields.overrides:
         return one_line(
             f"{fields.source}:{fields.first_not_found}: invalid if a read that found no key has returned null; confirm "

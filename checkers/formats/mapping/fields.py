@@ -8,8 +8,7 @@ remembered, so that they can be reported.
 """
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Collection, Mapping, Sequence
 from shlex import quote
 from typing import Any, NamedTuple
 
@@ -18,9 +17,19 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.formats.jepsen.independent import is_transaction
 from splitbrain.checkers.formats.jepsen.kafka import add_seek
+from splitbrain.checkers.formats.mapping.names import matches_name, strip_colon
+from splitbrain.checkers.formats.mapping.outcomes import OUTCOMES, infer_outcome, is_error, is_not_found, parse_status
+from splitbrain.checkers.formats.mapping.paths import FieldPaths
 from splitbrain.checkers.formats.mapping.returns import CallMatcher, translate_kind
+from splitbrain.checkers.formats.mapping.suspects import (
+    FamiliarFailures,
+    Suspect,
+    ValueCounts,
+    advise_on_outcomes,
+    flatten,
+)
 from splitbrain.checkers.history.columnar.events import TYPES
-from splitbrain.checkers.history.display import READ_OPERATIONS, format_value, one_line
+from splitbrain.checkers.history.display import READ_OPERATIONS, format_value, format_values, one_line
 from splitbrain.checkers.history.operation import (
     MISSING,
     NEMESIS,
@@ -32,7 +41,7 @@ from splitbrain.checkers.history.operation import (
     is_mismatch,
 )
 from splitbrain.checkers.history.timestamps import parse_timestamp
-from splitbrain.checkers.history.values import Word, as_integer
+from splitbrain.checkers.history.values import as_integer
 
 Record = Mapping[str, Any]
 NATIVE_FIELDS = frozenset(Event.__struct_fields__)
@@ -80,42 +89,13 @@ _UNIT = "|".join(UNITS)
 FALLBACK_TIME_NAMES = rf"({_CLOCK}|(logged|recorded)at|when|now)({_UNIT})?|(epoch|clock|t|ts|time)({_UNIT})"
 """Names such as logged_at or epoch_ms, which give the time of an event only if it has none of the usual names."""
 
-OUTCOMES: dict[str, Status] = {
-    **dict.fromkeys(("ok", "success", "true"), "ok"),
-    **dict.fromkeys(("fail", "mismatch"), "fail"),
-    # Only Jepsen's `fail` promises that nothing happened. Other programs also call a timeout a failure.
-    **dict.fromkeys(("info", "unknown", "timeout", "error", "failed", "failure", "false"), "info"),
-}
-HTTP_OUTCOMES: dict[str, Status] = {
-    **dict.fromkeys(("200", "201", "204"), "ok"),
-    **dict.fromkeys(("408", "500", "502", "503", "504"), "info"),
-}
-NO_ERROR = r"nil|null|none|ok|success|false|0"
-"""Error strings that mean "no error"."""
-NOT_FOUND = r".*(key(not?found|doesnotexist)|nosuchkey|nonode).*|(err)?notfound(error|exception)?|redisnil"
-"""Errors by which clients report a missing key, such as "key not found", "NoNodeError" or "redis: nil"."""
-HTTP_CODE_NAMES = r"(http)?status(code)?|(http|response)?code"
-OUTCOME_NAMES = r"status|outcome|state|ok|success|succeeded|committed"
-ERROR_NAMES = r"exception|timedout|aborted|failed|err(or)?(message|msg|code)"
-"""Names of fields that may indicate that an operation did not succeed, such as http_status, outcome or err_msg."""
-PRIVATE_OUTCOME_NAMES = (
-    r"(op|operation|txn|request|response|commit|final)?(status|outcome|disposition|verdict|fate)"
-    r"|committed|succeeded|stored|ack(ed)?|acknowledged|rc|(ret|return|result|exit)code|errno"
-)
-"""Names of fields that hold outcomes in the words or codes of the program that wrote the file, such as BOUNCED or 7."""
-FAILURE_WORDS = frozenset({
-    "fail", "failed", "failure", "mismatch", "timeout", "timed out",
-    "aborted", "rolled back", "rejected", "refused", "denied",
-})  # fmt: skip
-"""Outcomes that are recognized in a field of any name. `info` and `error` are left out, because they are log levels."""
 REQUIRED_FIELDS_HINT = (
     "an event needs type, process and f, and a whole operation needs f, start and end; "
     "use --field STANDARD=NAME if a field has another name, or --field f=Input.Op if it is nested"
 )
 MAX_IGNORED_FIELDS = 64
+MAX_UNKNOWN_STATUSES = 8
 FINAL = "final?"  # Maelstrom marks final reads with this field
-
-ROLES_WITH_SEVERAL_FIELDS = ("key", "cas", "result")
 
 
 class IgnoredField(NamedTuple):
@@ -131,6 +111,7 @@ class FieldMapper:
 
     `names` maps each role to its field name in the file. It starts with the `overrides` from `--field`, and grows as
     new fields are seen. `renames` translates the names of operations and outcomes. The `excluded` fields get no role.
+    An operation that one of the `suspects` marks gets that suspect's outcome, instead of counting as successful.
     """
 
     def __init__(
@@ -139,11 +120,16 @@ class FieldMapper:
         overrides: Mapping[str, str] | None = None,
         renames: Mapping[str, str] | None = None,
         excluded: Collection[str] = (),
+        suspects: Sequence[Suspect] = (),
     ) -> None:
         self.source = source
         self.overrides = overrides or {}
         self.renames = renames or {}
         self.excluded = excluded
+        self._suspects = suspects
+        self._failures = FamiliarFailures()
+        self.value_counts = ValueCounts()
+        self._unknown_statuses: dict[str, tuple[int, object]] = {}  # by text, the first line and the value
         self.paths = FieldPaths(self.overrides)
         self.calls = CallMatcher(source, has_key_parts="," in self.overrides.get("key", ""))
         self._has_returns = False
@@ -153,7 +139,6 @@ class FieldMapper:
         self.dismissed: set[str] = set()  # ignored fields that look like an outcome, for which the user named another
         self.annotation_count = self.first_annotation = 0
         self.first_stated_ok = self.first_assumed_ok = 0  # line numbers: with a status, and without
-        self._first_outcomes: dict[str, object] = {}  # the first value of each field with PRIVATE_OUTCOME_NAMES
         self.first_not_found = 0  # the line of a read whose error was treated as a result of null
         self.doubtful_return: tuple[int, str, object] | None = None  # the line, the field and its value
         self.dropped_line = 0  # the last line, if it was cut off and therefore ignored
@@ -197,19 +182,19 @@ class FieldMapper:
 
     def rename(self, f: object) -> Any:  # noqa: ANN401 - any value in a history
         """Return the name of an operation after `renames`, which also match a number or a boolean."""
-        f = _strip_colon(f)
+        f = strip_colon(f)
         if self.renames and (renamed := self._look_up(f)) and renamed not in TYPES:
             f = renamed
         return f.lower() if type(f) is str and (self.are_operations or self._has_returns) else f
 
     def _look_up(self, name: object) -> str | None:
-        text = str(_strip_colon(name))
+        text = str(strip_colon(name))
         return self.renames.get(text) or self.renames.get(text.lower())
 
     def _rename_type(self, by_role: dict[str, Any]) -> None:
         """Apply `renames` to the type. A missing outcome is called `null`, unless an error gives the outcome."""
         renamed = self._look_up(by_role["type"]) if "type" in by_role else None
-        if self.are_operations and by_role.get("type") is None and not _is_error(by_role.get("error")):
+        if self.are_operations and by_role.get("type") is None and not is_error(by_role.get("error")):
             renamed = self.renames.get("null", renamed)
         if renamed in TYPES:
             by_role["type"] = renamed
@@ -226,11 +211,12 @@ class FieldMapper:
             self._rename_type(by_role)
         if self.defaults:
             self._fill_defaults(by_role)
+        is_return = self._has_returns and translate_kind(by_role.get("type")) == "ok"
         if self.are_operations is False and self.must_see_every_record:
             self._match_with_call(by_role, line)
-        process = _strip_colon(as_integer(by_role.get("process")))
+        process = strip_colon(as_integer(by_role.get("process")))
         f = self.rename(by_role.get("f"))
-        kind = _strip_colon(by_role.get("type"))
+        kind = strip_colon(by_role.get("type"))
         if self.paths.parts:
             self._choose_among_fields(by_role, f)
         if process == NEMESIS:
@@ -252,14 +238,13 @@ class FieldMapper:
             )
         if self.are_operations:
             events = self._split_operation(by_role, f"of line {line}" if process is None else process, f, line)
-            if events[-1].type == "ok" and kind is None:
-                self._assume_ok(record, line)
-            elif events[-1].type == "ok":
-                self.first_stated_ok = self.first_stated_ok or line
         else:
             events = [_build_event(by_role, kind, process, f)]
-            if self._has_returns and kind == "ok" and has_other_fields:
-                self._note_doubtful_return(record, line)
+        if events[-1].type == "ok" and (is_return or kind is None):
+            unlisted = self._select_unlisted(record) if has_other_fields or self.overrides else {}
+            events[-1] = self._assume_ok(events[-1], unlisted, line)
+        elif events[-1].type == "ok" and self.are_operations:
+            self.first_stated_ok = self.first_stated_ok or line
         if has_other_fields and f == "assign" and any(record[name] is True for name in filter(self._is_seek, record)):
             events = [add_seek(event, True) if event.value is not None else event for event in events]
         if has_other_fields or self.overrides:
@@ -272,12 +257,12 @@ class FieldMapper:
 
     def _match_with_call(self, by_role: dict[str, Any], line: int) -> None:
         """Give a call or a return the type of an event, and a completion the fields that it omits."""
-        kind = _strip_colon(by_role.get("type"))
+        kind = strip_colon(by_role.get("type"))
         error = by_role.get("error")
         if self._has_returns and (translated := translate_kind(kind)):
-            kind = _infer_outcome(error) if translated == "ok" else translated
+            kind = self._infer_outcome(error) if translated == "ok" else translated
             by_role["type"] = kind
-        if _is_event_type(kind) and _strip_colon(by_role.get("process")) != NEMESIS:
+        if _is_event_type(kind) and strip_colon(by_role.get("process")) != NEMESIS:
             self.calls.complete(by_role, kind, line)
 
     def _choose_among_fields(self, by_role: dict[str, Any], f: object) -> None:
@@ -303,7 +288,7 @@ class FieldMapper:
         self.names = dict(self.overrides)
         self.seen = set()
         self._assign_roles(record, OPERATION_ALIASES)
-        kind = _strip_colon(record.get(self.names.get("type", "")))
+        kind = strip_colon(record.get(self.names.get("type", "")))
         are_operations = "start" in self.names and (self._look_up(kind) or kind) not in ("invoke", "call", "request")
         if not are_operations:
             self.names = dict(self.overrides)
@@ -317,7 +302,7 @@ class FieldMapper:
             self.seen = set()
             self._assign_roles(record, {"time": FALLBACK_TIME_NAMES})
         process, f, value = (record.get(self.names.get(role, role)) for role in ("process", "f", "value"))
-        if _strip_colon(process) == NEMESIS:
+        if strip_colon(process) == NEMESIS:
             return
         if is_transaction(value):
             self.defaults["f"] = "txn"
@@ -328,8 +313,8 @@ class FieldMapper:
 
     def _fill_defaults(self, by_role: dict[str, Any]) -> None:
         """Give a client's record the `defaults` that it omits. An annotation or an event of the nemesis gets none."""
-        process = _strip_colon(by_role.get("process"))
-        kind = _strip_colon(by_role.get("type"))
+        process = strip_colon(by_role.get("process"))
+        kind = strip_colon(by_role.get("type"))
         is_event = _is_event_type(kind) and (kind != "info" or process is not None)
         if process != NEMESIS and (is_event or is_transaction(by_role.get("value"))):
             by_role.update({role: name for role, name in self.defaults.items() if by_role.get(role) is None})
@@ -364,35 +349,47 @@ class FieldMapper:
             elif value is not None and len(self.ignored) < MAX_IGNORED_FIELDS and not self._is_seek(name):
                 self.ignored[name] = IgnoredField(line, value, event)
 
-    def _note_doubtful_return(self, record: Record, line: int) -> None:
-        """Remember the first ignored field which says that a return was no success. A boolean may be a result."""
-        for name, value in record.items():
-            is_ignored = name not in self.names.values() and name not in self.excluded
-            if is_ignored and value is not False and self._suspect_failure(name, value):
-                self.doubtful_return = self.doubtful_return or (line, name, value)
+    def _select_unlisted(self, record: Record) -> Record:
+        """Return the fields of the record that have no role, and that the user has not excluded."""
+        explained = {*self.names.values(), *self.paths.parts, *self.excluded}
+        return {name: value for name, value in record.items() if name not in explained}
 
-    def _assume_ok(self, record: Record, line: int) -> None:
-        """Treat an operation without a status as successful. Raises HistoryError if an ignored field says otherwise."""
-        self.first_assumed_ok = self.first_assumed_ok or line
-        for name, value in record.items():
-            role = None if name in self.names.values() or name in self.excluded else self._suspect_failure(name, value)
+    def _assume_ok(self, completion: Event, unlisted: Record, line: int) -> Event:
+        """Return a completion that has no status: as successful, unless a suspect marks it. Raises HistoryError."""
+        if self.are_operations:
+            self.first_assumed_ok = self.first_assumed_ok or line
+            self._refuse_familiar_failure(unlisted, line)
+            if "type" in self.names:  # the file has a field for outcomes, which is just empty here
+                return completion
+        else:
+            self._note_doubtful_return(unlisted, line)
+        fields = flatten(unlisted, self.excluded)
+        self.value_counts.add(completion, fields, line)
+        for suspect in self._suspects:
+            if suspect.marks(completion.f, fields):
+                return replace(completion, type=suspect.outcome)
+        return completion
+
+    def _refuse_familiar_failure(self, unlisted: Record, line: int) -> None:
+        """Raise HistoryError if an ignored field says that a whole operation did not succeed."""
+        for name, value in unlisted.items():
+            role = self._failures.guess_role(name, value)
             if role in self.overrides:
                 self.dismissed.add(name)
             elif role is not None:
                 problem = f"the field {format_value(name)} says {format_value(value)}, but was ignored"
-                fix = f"use --field {role}={name} if it reports the outcome, or else --ignore {quote(name)}"
-                raise HistoryError(one_line(f"{self.source}:{line}: {problem}; {fix}"))
+                raise HistoryError(one_line(f"{self.source}:{line}: {problem}; {advise_on_outcomes(name, role)}"))
 
-    def _suspect_failure(self, name: str, value: object) -> str | None:
-        """Return "type" or "error" if an ignored field suggests that some operation did not succeed; otherwise None.
+    def _note_doubtful_return(self, unlisted: Record, line: int) -> None:
+        """Remember the first ignored field which says that a return was no success. A boolean may be a result."""
+        for name, value in unlisted.items():
+            if value is not False and self._failures.guess_role(name, value):
+                self.doubtful_return = self.doubtful_return or (line, name, value)
 
-        If a field of outcomes has two different values, only the user knows which of the values means success.
-        """
-        if value is not None and matches_name(name, PRIVATE_OUTCOME_NAMES):
-            first = self._first_outcomes.setdefault(name, value)
-            if value != first and not (_is_success(value) and _is_success(first)):
-                return "type"
-        return _guess_failure_role(name, value)
+    def _infer_outcome(self, error: object) -> str:
+        """Return how an operation without a status ended. `renames` can say what an error, or its absence, means."""
+        renamed = self.renames.get("null") if error is None else self._look_up(error)
+        return renamed if renamed in ("ok", "fail", "info") else infer_outcome(error)
 
     def _split_operation(self, by_role: Record, process: Process, f: str, line: int) -> list[Event]:
         """Return the invocation and the completion of a whole operation.
@@ -421,16 +418,16 @@ class FieldMapper:
         result = by_role.get("result")
         if kind is None and f not in QUERIES and type(result) is str and OUTCOMES.get(result.lower(), "ok") != "ok":
             kind = result
-        if f in ("read", "get") and (kind == 404 or (kind is None and _is_not_found(error))):
+        if f in ("read", "get") and (kind == 404 or (kind is None and is_not_found(error))):
             kind = "ok"
             self.first_not_found = self.first_not_found or line
         if kind is None:
-            kind = _infer_outcome(error)
-        status = OUTCOMES.get(str(_strip_colon(kind)).lower()) or HTTP_OUTCOMES.get(str(kind))
-        if status is None:
-            expected = "expected ok, fail (it certainly did not happen) or info (its outcome is unknown)"
-            expected += one_line(f"; say which with --rename {quote(f'{_strip_colon(kind)}=OUTCOME')}")
-            raise HistoryError(f"{self.source}:{line}: {self.names['type']} {format_value(kind)}; {expected}")
+            kind = self._infer_outcome(error)
+        status = parse_status(kind)
+        if status is None:  # `require_complete` reports all such statuses at once
+            if len(self._unknown_statuses) < MAX_UNKNOWN_STATUSES:
+                self._unknown_statuses.setdefault(str(strip_colon(kind)), (line, kind))
+            return "info"
         if parse_timestamp(by_role.get("end")) != MISSING:
             return status
         if status == "fail":
@@ -438,7 +435,8 @@ class FieldMapper:
         return "info"
 
     def require_complete(self, event_count: int) -> None:
-        """Raise HistoryError if, at the end of the file, a required field never occurred or the time units differ."""
+        """Raise HistoryError, at the end of the file, for unknown statuses, missing fields or mixed units of time."""
+        self._require_known_statuses()
         for role, name in self.overrides.items():
             if missing := [path for path in self.paths.list_missing(name) if path not in NATIVE_FIELDS]:
                 which = "of that name" if missing == [name] else format_value(missing[0])
@@ -456,53 +454,22 @@ class FieldMapper:
                 problem = f"{format_value(start)} and {format_value(end)} are in different units"
                 raise HistoryError(f"{self.source}: {problem}; record both times in one unit")
 
+    def _require_known_statuses(self) -> None:
+        if not self._unknown_statuses:
+            return
+        lines, statuses = zip(*self._unknown_statuses.values(), strict=True)
+        found = f"{self.names['type']} {format_values(statuses, MAX_UNKNOWN_STATUSES)}"
+        expected = "expected ok, fail (it certainly did not happen) or info (its outcome is unknown)"
+        renames = quote(",".join(f"{text}=OUTCOME" for text in self._unknown_statuses))
+        advice = f"say which with --rename {renames}"
+        raise HistoryError(one_line(f"{self.source}:{lines[0]}: {found}; {expected}; {advice}"))
+
 
 def parse_time_unit(name: str) -> str | None:
     """Return the pattern in `UNITS` for the unit of time that a name ends with, or None."""
     word = re.split(r"[\W_]+|(?<=[a-z])(?=[A-Z])", name.rstrip(" )]"))[-1]
     stem = f"({_START}|{_END})?(ed)?(time(stamp)?|at|ts)?"
     return next((unit for unit in UNITS if matches_name(word, f"{stem}({unit})")), None)
-
-
-@lru_cache(maxsize=256)
-def matches_name(name: str, pattern: str) -> bool:
-    """Return whether a field name matches the pattern, ignoring case and punctuation."""
-    return re.fullmatch(pattern, re.sub(r"[\W_]", "", name).lower()) is not None
-
-
-def _guess_failure_role(name: str, value: object) -> str | None:
-    """Return "type" or "error" if the field suggests that its operation did not succeed; otherwise None."""
-    if matches_name(name, OUTCOME_NAMES) and OUTCOMES.get(str(_strip_colon(value)).lower(), "ok") != "ok":
-        return "type"
-    if type(value) is str and _strip_colon(value).lower() in FAILURE_WORDS and not matches_name(name, ERROR_NAMES):
-        return "type"
-    if matches_name(name, HTTP_CODE_NAMES) and re.fullmatch("(?!404)[45][0-9][0-9]", str(value)):
-        return "type"
-    is_timeout = value is True and matches_name(name, "timeout")  # a number would be the configured timeout
-    return "error" if is_timeout or (matches_name(name, ERROR_NAMES) and _is_error(value)) else None
-
-
-def _is_success(outcome: object) -> bool:
-    """Return whether the value is a standard word or an HTTP status for success. A read with 404 has found no key."""
-    word = str(_strip_colon(outcome)).lower()
-    return word == "404" or "ok" in (OUTCOMES.get(word), HTTP_OUTCOMES.get(word))
-
-
-def _infer_outcome(error: object) -> str:
-    """Return how an operation ended, given only its error field. Only a mismatch certainly had no effect."""
-    if not _is_error(error):
-        return "ok"
-    return "fail" if is_mismatch(error) else "info"
-
-
-def _is_error(error: object) -> bool:
-    """Return whether the value reports an error, as opposed to a placeholder such as `<nil>` or `None`."""
-    return bool(error) and error != "-" and not (isinstance(error, str) and matches_name(error, NO_ERROR))
-
-
-def _is_not_found(error: object) -> bool:
-    """Return whether the error is a string or keyword that matches `NOT_FOUND`."""
-    return isinstance(error, str | Word) and matches_name(str(error)[:200], NOT_FOUND)
 
 
 def _is_event_type(kind: object) -> bool:
@@ -543,64 +510,3 @@ def _has_result(by_role: Record, f: str) -> bool:
         by_role.get("result") is True and f in QUERIES - {"contains"} and "value" in by_role and "start" not in by_role
     )
     return "result" in by_role and not is_flag
-
-
-def _strip_colon(value: Any) -> Any:  # noqa: ANN401 - any value in a history
-    """Return a keyword or string as a string without a leading colon, and any other value unchanged."""
-    return str(value).removeprefix(":") if type(value) in (str, Word) else value
-
-
-class FieldPaths:
-    """A step that rewrites records so that each name given with `--field` is the name of a top-level field.
-
-    A field whose own name has a dot or a comma takes precedence.
-    """
-
-    def __init__(self, names: Mapping[str, str]) -> None:
-        self._groups = {
-            name: name.split(",") for role, name in names.items() if role in ROLES_WITH_SEVERAL_FIELDS and "," in name
-        }
-        self.parts = {part for parts in self._groups.values() for part in parts}
-        """The fields that have a role together with others."""
-        self._paths = {*names.values(), *self.parts} - self._groups.keys()
-        self._parents = {path[:end] for path in self._paths for end, char in enumerate(path) if char == "."}
-        self._found: set[str] = set()
-        self._bare: dict[str, str] = {}  # for the parent of a value or a result, the path that it can stand for
-        for role in ("value", "result"):
-            parent, _, member = names.get(role, "").partition(",")[0].rpartition(".")
-            if parent and not member.isdecimal():
-                self._bare[parent] = f"{parent}.{member}"
-
-    def expand(self, record: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the record with the parents of paths replaced by their fields, and with a list for each group."""
-        flat = dict(self._flatten(record.items()))
-        for name, parts in self._groups.items():
-            if name in flat:
-                self._found.update([name, *parts])
-            elif any(flat.get(part) is not None for part in parts):
-                flat[name] = [flat.get(part) for part in parts]
-        self._found.update(self._paths.intersection(flat))
-        return flat
-
-    def _flatten(self, fields: Iterable[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
-        for name, value in fields:
-            is_parent = name in self._parents and isinstance(value, dict | list)
-            if name in self._bare and name not in self._paths and value is not None and not isinstance(value, dict):
-                yield (
-                    self._bare[name],
-                    value,
-                )  # as when Go's `interface{}` holds a struct in calls, but an int in returns
-                continue
-            if name in self._paths or not is_parent:
-                yield name, value
-            if is_parent:
-                members = value.items() if isinstance(value, dict) else enumerate(value)
-                yield from self._flatten((f"{name}.{str(key).removeprefix(':')}", item) for key, item in members)
-
-    def is_group(self, name: str) -> bool:
-        """Return whether the name stands for several fields."""
-        return name in self._groups and name not in self._found
-
-    def list_missing(self, name: str) -> list[str]:
-        """Return the fields of a name that no record had."""
-        return [path for path in self._groups.get(name, [name]) if path not in self._found]

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.formats.batches import Batch
 from splitbrain.checkers.formats.mapping.conventions import Conventions
-from splitbrain.checkers.formats.mapping.fields import NATIVE_LEASE, UNITS, FieldMapper, matches_name, parse_time_unit
+from splitbrain.checkers.formats.mapping.fields import NATIVE_LEASE, UNITS, FieldMapper, parse_time_unit
+from splitbrain.checkers.formats.mapping.names import matches_name
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.leases import FOREVER, GRANTS, RENEW

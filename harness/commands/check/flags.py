@@ -150,7 +150,7 @@ class CheckFlags:
             metavar="OLD=NEW",
             group=Group.MAPPING,
             help="Rename an operation, as in fetch=read or 0=get. With the new name invoke, ok, fail or info, rename "
-            "an outcome, as in no=fail, or null=info for an empty outcome.",
+            "an outcome or an error, as in no=fail, or null=info for an empty outcome.",
         ),
     ] = None
     results: Annotated[

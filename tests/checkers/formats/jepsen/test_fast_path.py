@@ -220,7 +220,8 @@ def test_maps(seed):
     general, fast = FieldMapper("h"), FieldMapper("h")
     expected = outcome(edn.parse_events(BytesIO(content), "h", limits, general))
     assert outcome(flatten(fast_path.parse_batches(to_blocks(random, content), fast, limits))) == expected
-    assert vars(fast) | {"paths": None, "calls": None} == vars(general) | {"paths": None, "calls": None}
+    helpers = dict.fromkeys(["paths", "calls", "value_counts", "_failures"])
+    assert vars(fast) | helpers == vars(general) | helpers
 
 
 @pytest.mark.integration
