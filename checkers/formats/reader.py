@@ -30,9 +30,9 @@ from splitbrain.checkers.formats.mapping.conventions import (
     apply_conventions,
     is_native,
 )
+from splitbrain.checkers.formats.mapping.failures import OutcomeField
 from splitbrain.checkers.formats.mapping.fields import FieldMapper
 from splitbrain.checkers.formats.mapping.leases import LeaseConverter, LeaseDoubt, find_lease_field, settle_leases
-from splitbrain.checkers.formats.mapping.suspects import Suspect
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
@@ -52,10 +52,10 @@ JOINED_LOGS_NOTE = (
 
 
 class Reloader(Protocol):
-    """A function that reads a file again, and gives the operations that the `suspects` mark another outcome."""
+    """A function that reads a file again, with other outcomes for operations that `outcome_fields` mark."""
 
     def __call__(
-        self, conventions: Conventions, meter: Meter | None, suspects: Sequence[Suspect] = ()
+        self, conventions: Conventions, meter: Meter | None, outcome_fields: Sequence[OutcomeField] = ()
     ) -> "LoadedHistory": ...
 
 
@@ -66,7 +66,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     - `fields` is a note on the fields that were renamed or ignored.
     - `ambiguity_if_invalid`, if set, is the error to report instead of an invalid verdict, which would depend on a
       guess.
-    - `condition_ambiguity` is the same for a valid verdict, and `token_ambiguity` for a verdict on a fenced lock.
+    - `ambiguity_if_valid` is the same for a valid verdict, and `token_ambiguity` for a verdict on a fenced lock.
     - If line order and timestamps disagree and either may be right, `disorder` says how, and `order_by_time` returns
       the order of the timestamps.
     - `final_events` has the line and the process of each event that Maelstrom marked with `:final? true`.
@@ -75,7 +75,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     - `ignored` names the fields that are not mapped to a standard field. `possible_keys` names the fields that may be
       part of the key, and `possible_result` a field that may hold results. `field_names` has the file's name for each
       standard field.
-    - `suspects` are the ways in which an ignored field may say that some operations did not succeed.
+    - `possible_outcomes` are the ways in which an ignored field may say that some operations did not succeed.
     - `ambiguous_number` is the line and the text of a CSV cell that may equal another cell only as a number.
     - `unterminated_cas_line` is the last line, if it counts as a cas mismatch although its error may be cut off.
     - `lease_doubt` is set if the file has leases that `history` lacks, because their lengths or units are unknown.
@@ -101,13 +101,13 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     unterminated_cas_line: int = 0
     conventions: Conventions = DEFAULT_CONVENTIONS
     reload: Reloader | None = None
-    condition_ambiguity: str = ""
+    ambiguity_if_valid: str = ""
     lease_doubt: LeaseDoubt | None = None
-    suspects: tuple[Suspect, ...] = ()
+    possible_outcomes: tuple[OutcomeField, ...] = ()
 
     def find_ambiguity_if_valid(self, model: str) -> str:
         """Return the error to report instead of a valid verdict by that model, or ""."""
-        return (self.token_ambiguity if model == "fenced-lock" else "") or self.condition_ambiguity
+        return (self.token_ambiguity if model == "fenced-lock" else "") or self.ambiguity_if_valid
 
 
 def read(
@@ -148,11 +148,11 @@ def _load(
     limits: FileLimits,
     conventions: Conventions,
     meter: Meter | None,
-    suspects: Sequence[Suspect] = (),
+    outcome_fields: Sequence[OutcomeField] = (),
 ) -> LoadedHistory:
     form = conventions.form
     reload = partial(_load, path, copy, limits)
-    fields = FieldMapper(str(path), conventions.fields, conventions.renames, conventions.ignore, suspects)
+    fields = FieldMapper(str(path), conventions.fields, conventions.renames, conventions.ignore, outcome_fields)
     recording = Recording(str(path), meter, limits)
     numbers = NumberCells(as_text=conventions.numbers == "text")
     leases = LeaseConverter(fields, conventions)
@@ -169,9 +169,9 @@ def _load(
         batches = map(leases.convert, batches) if leases.is_needed else batches
         keyed = _add_batches(recording, batches, form, conventions, fields, meter)
     if numbers.exist and conventions.numbers == "auto" and {"append", "get"} <= recording.names.keys():
-        return reload(replace(conventions, numbers="text"), meter, suspects)
+        return reload(replace(conventions, numbers="text"), meter, outcome_fields)
     if (lease_field := find_lease_field(fields, conventions)) is not None:
-        return reload(replace(conventions, fields=conventions.fields | {"lease": lease_field}), meter, suspects)
+        return reload(replace(conventions, fields=conventions.fields | {"lease": lease_field}), meter, outcome_fields)
     recording.replies_have_keys = fields.calls.has_late_keys
     recording.has_sequential_processes = not fields.has_porcupine_operations
     fields.require_complete(len(recording))
@@ -187,14 +187,14 @@ def _load(
         loaded,
         fields=ambiguity.describe_mapping(fields),
         ambiguity_if_invalid=ambiguity.find_ambiguity(fields) or truncation,
-        condition_ambiguity=ambiguity.find_ignored_condition(fields, loaded.history),
+        ambiguity_if_valid=ambiguity.find_ambiguity_if_valid(fields, loaded.history),
         token_ambiguity=ambiguity.find_token_ambiguity(fields, loaded.history),
         final_events=frozenset(fields.final_events),
         ignored=tuple(fields.ignored),
         possible_keys=ambiguity.list_possible_keys(fields),
         possible_result=ambiguity.find_possible_result(fields),
         field_names=fields.names,
-        suspects=ambiguity.list_suspects(fields),
+        possible_outcomes=ambiguity.list_possible_outcomes(fields),
         ambiguous_number=numbers.first_ambiguous if conventions.numbers == "auto" else None,
         unterminated_cas_line=fields.unterminated_cas_line if conventions.failed_cas == "auto" else 0,
         conventions=conventions,

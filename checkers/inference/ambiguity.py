@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.budget import BudgetExceededError
 from splitbrain.checkers.formats.files import PipeTooLongError
 from splitbrain.checkers.formats.mapping.empty_marker import INSERTIONS, OVERWRITES, RETURNS_ONE_VALUE
+from splitbrain.checkers.formats.mapping.failures import choose_status_role
 from splitbrain.checkers.formats.mapping.fields import QUERIES
 from splitbrain.checkers.formats.reader import LoadedHistory
 from splitbrain.checkers.history import History, Operation
@@ -60,10 +61,11 @@ def _check_one_reading(check: ModelCheck) -> ModelResult:
     """Do what `check_and_confirm` does, with the leases that the loaded history has."""
     outcome = _run(check)
     try:
-        if outcome.result.verdict is Verdict.INVALID:
-            _require_no_other_key(check, outcome.name)
-        confirm_outcomes(check, outcome.result.verdict)
-        outcome = confirm_results(check, outcome)
+        _require_no_other_key(check, outcome)
+        confirmed, outcome = confirm_outcomes(check, outcome)
+        if confirmed is not check:  # an ignored key and ignored outcomes may excuse a violation only together
+            _require_no_other_key(confirmed, outcome)
+        outcome = confirm_results(confirmed, outcome)
         _check_ignored_results(check, outcome)
         _require_same_verdict_as_text(check, outcome)
     except BudgetExceededError as error:
@@ -133,7 +135,8 @@ def _suggest_nested_fields(loaded: LoadedHistory) -> str:
     updates = (op for op in loaded.history.columns.examples if op.f not in QUERIES)
     if name is None or not any(isinstance(op.result, Map) and not op.echoed for op in updates):
         return ""
-    options = f"--field {quote(f'result={name}.NAME')} or --field {quote(f'type={name}.NAME')}"
+    roles = "result", choose_status_role(loaded.field_names)
+    options = " or ".join(f"--field {quote(f'{role}={name}.NAME')}" for role in roles)
     return one_line(f"all of {format_value(name)} was read as the result, so select a nested field with {options}")
 
 
@@ -175,8 +178,10 @@ def _name_ignored_fields(outcome: ModelResult, names: tuple[str, ...]) -> ModelR
     return replace(outcome, result=dataclasses.replace(outcome.result, reason=reason))
 
 
-def _require_no_other_key(check: ModelCheck, model: str) -> None:
-    """Raise ModelError unless the history stays invalid with other keys. Raises BudgetExceededError."""
+def _require_no_other_key(check: ModelCheck, outcome: ModelResult) -> None:
+    """Raise ModelError unless an invalid history stays invalid with other keys. Raises BudgetExceededError."""
+    if outcome.result.verdict is not Verdict.INVALID:
+        return
     history = check.loaded.history
     candidates = _read_columns(check, check.loaded.possible_keys)
     columns = {name: column for name, column in candidates if _may_be_key(history, column)}
@@ -186,7 +191,7 @@ def _require_no_other_key(check: ModelCheck, model: str) -> None:
         with_keys = History(operations, history.source, faults=history.faults)
         keyed = replace(check.loaded, history=with_keys, order_by_time=None, ties=None)
         if (verdict := recheck(check, keyed)) in (Verdict.VALID, Verdict.UNKNOWN):
-            problem = f"invalid as a {model}, but {verdict} with the ignored {describe_fields(names)}"
+            problem = f"invalid as a {outcome.name}, but {verdict} with the ignored {describe_fields(names)}"
             raise ModelError(one_line(f"{history.source}: {problem} {_advise(check, names, columns)}"))
 
 
@@ -231,15 +236,17 @@ def _advise(check: ModelCheck, names: Sequence[str], columns: Mapping[str, Colum
     """Return the role that the fields were given, and the options that confirm or deny it."""
     known = check.loaded.field_names.get("key")
     key = ",".join([known, *names] if known else names)
-    advice = f"as {'part of ' if known else ''}the key; use --field {quote(f'key={key}')} if so"
-    if len(names) == 1 and _may_hold_outcomes(check.loaded, names[0], columns[names[0]]):
-        advice += f", --field {quote(f'type={names[0]}')} or {quote(f'error={names[0]}')} if it reports the outcome"
-    return f"{advice}, or else --ignore {quote(','.join(names))}"
-
-
-def _may_hold_outcomes(loaded: LoadedHistory, name: str, column: Column) -> bool:
-    is_suspect = any(suspect.name == name for suspect in loaded.suspects)
-    return is_suspect or any(type(value) is Boolean or value in (None, "") for value in column)
+    options = [f"--field {quote(f'key={key}')} if it names the object"]
+    if len(names) == 1:
+        (name,) = names
+        roles = [choose_status_role(check.loaded.field_names)]
+        if any(type(value) is Boolean or value in (None, "") for value in columns[name]):
+            roles.append("error")
+        options.append(f"--field {' or '.join(quote(f'{role}={name}') for role in roles)} if it reports the outcome")
+        if any(field.name == name for field in check.loaded.possible_outcomes):  # the likelier option comes first
+            options.reverse()
+    role = "part of the key" if known else "the key"
+    return f"as {role}; use {', '.join(options)}, or else --ignore {quote(','.join(names))}"
 
 
 def warn_of_missing_updates(history: History, result: Result) -> str:

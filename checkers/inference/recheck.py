@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.formats.files import PipeTooLongError
-from splitbrain.checkers.formats.mapping.suspects import Suspect
+from splitbrain.checkers.formats.mapping.failures import OutcomeField
 from splitbrain.checkers.formats.reader import LoadedHistory
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.inference.check import ModelCheck
@@ -21,7 +21,7 @@ STEPS_PER_OPERATION = 200
 
 def reload(
     check: ModelCheck,
-    suspects: Sequence[Suspect] = (),
+    outcome_fields: Sequence[OutcomeField] = (),
     **conventions: Any,  # noqa: ANN401 - those of `Conventions`
 ) -> LoadedHistory | None:
     """Return the file as read in another way, or None if it is malformed then. Raises BudgetExceededError."""
@@ -29,19 +29,19 @@ def reload(
     if loaded.reload is None:
         return None
     try:
-        return loaded.reload(replace(loaded.conventions, **conventions), check.meter, suspects)
+        return loaded.reload(replace(loaded.conventions, **conventions), check.meter, outcome_fields)
     except PipeTooLongError:
         raise
     except HistoryError:
         return None
 
 
-def recheck(check: ModelCheck, loaded: LoadedHistory | None, meter: Meter | None = None) -> Verdict | None:
+def recheck(check: ModelCheck, loaded: LoadedHistory | None) -> Verdict | None:
     """Return the verdict on another reading, or None if it is refused. Raises BudgetExceededError."""
     if loaded is None:
         return None
     try:
-        verdict = replace(check, loaded=loaded, meter=meter or check.meter, all_keys=False).run().result.verdict
+        verdict = replace(check, loaded=loaded, all_keys=False).run().result.verdict
     except ModelError:
         return None
     require_budget(check, verdict)

@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 from shlex import quote
 
+from splitbrain.checkers.formats.mapping.failures import DoubtfulReturn, OutcomeField, advise_on_outcomes
 from splitbrain.checkers.formats.mapping.fields import (
     NATIVE_LEASE,
     OPERATION_ALIASES,
@@ -14,13 +15,12 @@ from splitbrain.checkers.formats.mapping.fields import (
 from splitbrain.checkers.formats.mapping.leases import is_named_like_lease
 from splitbrain.checkers.formats.mapping.names import matches_name
 from splitbrain.checkers.formats.mapping.outcomes import OUTCOMES
-from splitbrain.checkers.formats.mapping.suspects import Suspect, advise_on_outcomes
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.history.display import UPDATES, format_value, format_values, one_line
 from splitbrain.checkers.history.values import TRUE
 from splitbrain.checkers.models.lock import parse_token
 
-METADATA = r"latency|duration|elapsed|time|node|host|server|attempts?|retries|exception|final|debug"
+METADATA = r"latency|duration|elapsed|time|node|host|server|attempts?|retries|exception|final|debug|phase"
 # For example latency_ms or request_id. Names are compared in lower case and without punctuation.
 HARMLESS_NAMES = rf".*({METADATA}|id)(ns|us|ms|s)?"
 TOKEN_NAMES = r".*(token|fence)"
@@ -40,9 +40,9 @@ def list_possible_keys(fields: FieldMapper) -> tuple[str, ...]:
     )
 
 
-def list_suspects(fields: FieldMapper) -> tuple[Suspect, ...]:
+def list_possible_outcomes(fields: FieldMapper) -> tuple[OutcomeField, ...]:
     """Return the ways in which the values of ignored fields may say that some operations did not succeed."""
-    return tuple(suspect for suspect in fields.value_counts.list_suspects() if _may_matter(fields, suspect.name))
+    return tuple(field for field in fields.value_counts.list_outcome_fields() if _may_matter(fields, field.name))
 
 
 def _may_matter(fields: FieldMapper, name: str) -> bool:
@@ -116,15 +116,13 @@ def find_ambiguity(fields: FieldMapper) -> str:
     is_confirmed = matches_name(fields.overrides.get("type", ""), f"type|{OPERATION_ALIASES['type']}")
     if fields.first_stated_ok and fields.first_assumed_ok and not is_confirmed:
         where = f"{fields.source}:{fields.first_assumed_ok}"
-        name = fields.names.get("type", "type")
+        name = fields.names.get("status") or fields.names.get("type", "type")
         return one_line(
             f"{where}: no {format_value(name)}, unlike line {fields.first_stated_ok}, "
             f"and invalid if that means success; say what it means with --rename null=ok, null=fail or null=info"
         )
     if fields.doubtful_return:
-        line, name, value = fields.doubtful_return
-        problem = f"invalid if this operation succeeded, but the ignored {format_value(name)} is {format_value(value)}"
-        return one_line(f"{fields.source}:{line}: {problem}; {advise_on_outcomes(name, 'error')}")
+        return _describe_doubtful_return(fields.source, fields.doubtful_return, "invalid")
     if fields.first_not_found and "error" not in fields.overrides:
         return one_line(
             f"{fields.source}:{fields.first_not_found}: invalid if a read that found no key has returned null; confirm "
@@ -148,7 +146,24 @@ def find_ambiguity(fields: FieldMapper) -> str:
     return ""
 
 
-def find_ignored_condition(fields: FieldMapper, history: History) -> str:
+def find_ambiguity_if_valid(fields: FieldMapper, history: History) -> str:
+    """Return an error message if a valid verdict could be due to an ignored field; otherwise ""."""
+    return _find_ignored_condition(fields, history) or _find_ignored_refusal(fields)
+
+
+def _find_ignored_refusal(fields: FieldMapper) -> str:
+    """Return an error message if an ignored field may say that an operation with a return has failed; otherwise ""."""
+    doubt = fields.doubtful_refusal
+    return _describe_doubtful_return(fields.source, doubt, "valid") if doubt else ""
+
+
+def _describe_doubtful_return(source: str, doubt: DoubtfulReturn, verdict: str) -> str:
+    field = f"the ignored field {format_value(doubt.name)} says {format_value(doubt.value)}"
+    problem = f"{field}, and the history is {verdict} if the operation has nevertheless succeeded"
+    return one_line(f"{source}:{doubt.line}: {problem}; {advise_on_outcomes(doubt.name, doubt.role)}")
+
+
+def _find_ignored_condition(fields: FieldMapper, history: History) -> str:
     """Return an error message if an ignored field may make updates conditional, which was not checked; otherwise ""."""
     if not any(op.f in UPDATES and op.status == "ok" for op in history.columns.examples):
         return ""

@@ -1,13 +1,13 @@
 """Find ignored fields that may say that an operation did not succeed.
 
-An operation without a status counts as successful. That is wrong if the file has its outcomes in an ignored field. Two
-things give such a field away:
+An operation counts as successful if it has no status, or the HTTP status of a success. That is wrong if the file has
+its outcomes in an ignored field. Two things give such a field away:
 
 - Its name or its value is familiar, as in `err_msg=reset` or `note=aborted`. See `FamiliarFailures`.
-- All reads that returned data agree on its value, and some other operations have another value. See `ValueCounts`.
+- Its values are spread like outcomes: some operations have a value that no successful read has. See `ValueCounts`.
 
-The second sign is weak: it fits `note=gave up`, but also `sync=true` on a few writes. So it only yields a `Suspect`,
-and the user is asked about a suspect only if the verdict depends on it.
+The second sign is weak: it fits `note=gave up`, but also `sync=true` on a few writes. So the user is asked about such a
+field only if the verdict depends on it.
 """
 
 import re
@@ -24,6 +24,7 @@ from splitbrain.checkers.formats.mapping.outcomes import OUTCOMES, is_error, par
 from splitbrain.checkers.history.display import READ_OPERATIONS
 from splitbrain.checkers.history.operation import Event, Status
 from splitbrain.checkers.history.steps import normalize_action
+from splitbrain.checkers.models.properties import FINAL_READ
 
 OUTCOME_NAMES = (
     r"(op|operation|txn|request|response|commit|final)?(status|outcome|disposition|verdict)"
@@ -39,22 +40,42 @@ FAILURE_WORDS = frozenset({
 })  # fmt: skip
 """Outcomes that are recognized in a field of any name. `info` and `error` are left out, because they are log levels."""
 
-READS = READ_OPERATIONS - {"txn"} | {"drain"}
+READS = READ_OPERATIONS - {"txn"} | {"drain", FINAL_READ}
 # These bound the work for each record, and the memory for each field.
 MAX_FIELDS = 64
 MAX_DEPTH = 3
 MAX_VALUES = 64
 MAX_VALUE_LENGTH = 200
+MAX_OUTCOME_WORDS = 4  # for one name of an operation, as in granted, declined, expired and lost
 
 Fields = Mapping[str, object]
 
 
 def advise_on_outcomes(name: str, role: str) -> str:
-    """Return the options that say whether a field has the outcomes. The `role` is "type" or "error"."""
-    mapping = f"--field {quote(f'{role}={name}')} if it reports the outcome"
-    if role == "error":
-        mapping += " (with --rename VALUE=ok if some value means success)"
-    return f"use {mapping}, or else --ignore {quote(name)}"
+    """Return the options that say whether a field has the outcomes, in which case it gets the `role`."""
+    mapping = f"--field {quote(f'{role}={name}')}"
+    if role != "error":
+        mapping += " (and --rename to call its values ok, fail or info)"
+    return f"use {mapping} if it reports the outcome, or else --ignore {quote(name)}"
+
+
+def choose_status_role(roles: Collection[str]) -> str:
+    """Return the role for a field of outcomes, in a file whose other fields have these roles."""
+    return "status" if "type" in roles else "type"
+
+
+class DoubtfulReturn(NamedTuple):
+    """A return whose ignored field `name` says that it was no success. The field would need the `role`."""
+
+    line: int
+    name: str
+    value: object
+    role: str
+
+    @property
+    def may_be_refusal(self) -> bool:
+        """Whether the operation may have failed for certain, as opposed to being indeterminate."""
+        return self.role != "error" and parse_status(self.value) != "info"
 
 
 class FamiliarFailures:
@@ -87,22 +108,21 @@ class FamiliarFailures:
         return value != first and any(parse_status(code) != "ok" and str(code) != "404" for code in (first, value))
 
 
-class Suspect(NamedTuple):
+class OutcomeField(NamedTuple):
     """An ignored field that may hold outcomes, and a way to read it.
 
-    `successes` has the value that means success for each name of an operation. With any other value, an operation of
-    that name gets the `outcome`. The first such operation is in `line`, and has the `value`.
+    `successes` has the values that mean success for each name of an operation. With any other value, an operation of
+    that name gets the `outcome`. `values` are the values of the field, as text.
     """
 
     name: str
-    successes: Mapping[str, str]
+    values: tuple[str | None, ...]
+    successes: Mapping[str, Collection[str]]
     outcome: Status
-    line: int
-    value: object
 
     def marks(self, f: str, fields: Fields) -> bool:
         """Return whether an operation with these ignored fields, as `flatten` returns them, gets the `outcome`."""
-        return f in self.successes and _to_text(fields.get(self.name)) != self.successes[f]
+        return f in self.successes and _to_text(fields.get(self.name)) not in self.successes[f]
 
 
 class ValueCounts:
@@ -112,71 +132,82 @@ class ValueCounts:
         self._columns: dict[str, _Column] = {}
         self._empty = _Column()  # of a field that no operation has had so far
 
-    def add(self, completion: Event, fields: Fields, line: int) -> None:
+    def add(self, completion: Event, fields: Fields) -> None:
         """Count the ignored fields of an operation, as `flatten` returns them."""
         for name in fields:
             if name not in self._columns and len(self._columns) < MAX_FIELDS:
                 self._columns[name] = deepcopy(self._empty)
         has_data = _has_read_data(completion)
-        self._empty.add(completion.f, None, has_data, line)
+        self._empty.add(completion.f, None, has_data)
         for name, column in self._columns.items():
-            column.add(completion.f, fields.get(name), has_data, line)
+            column.add(completion.f, fields.get(name), has_data)
 
-    def list_suspects(self) -> Iterator[Suspect]:
+    def list_outcome_fields(self) -> Iterator[OutcomeField]:
         """Yield the readings in which some operations are indeterminate, and in which some updates have failed."""
         for name, column in self._columns.items():
-            successes = column.guess_successes()
-            yield from column.suspect(name, successes, "info")
-            if column.of_reads:  # without a read, `region=us` on half of a lock's operations would look like a failure
-                yield from column.suspect(name, {f: text for f, text in successes.items() if f not in READS}, "fail")
+            if column.may_hold_outcomes():
+                values = tuple(text or None for text in column.count_values())
+                for outcome in ("info", "fail"):
+                    if successes := column.guess_successes(outcome):
+                        yield OutcomeField(name, values, successes, outcome)
 
 
 class _Column:
     """The values of one ignored field, as text, by the name of the operation."""
 
     def __init__(self) -> None:
-        self.of_reads: set[str] = set()  # of the reads that returned data, and therefore succeeded
         self._counts: dict[str, Counter[str]] = {}
-        self._first: dict[tuple[str, str], tuple[int, object]] = {}  # the first line, and the value as in the file
+        self._of_reads: set[str] = set()  # of the reads that returned data, and therefore succeeded
 
-    def add(self, f: str, value: object, has_data: bool, line: int) -> None:
-        if len(self.of_reads) > 1:  # the field is ruled out
+    def add(self, f: str, value: object, has_data: bool) -> None:
+        if len(self._of_reads) > MAX_OUTCOME_WORDS:  # the field is ruled out
             return
         text = _to_text(value)
         if has_data:
-            self.of_reads.add(text)
+            self._of_reads.add(text)
         if f not in self._counts and len(self._counts) < MAX_VALUES:
             self._counts[f] = Counter()
         counts = self._counts.get(f)
-        if counts is not None and (text in counts or text in self.of_reads or len(counts) < MAX_VALUES):
+        if counts is not None and (text in counts or text in self._of_reads or len(counts) < MAX_VALUES):
             counts[text] += 1
-            self._first.setdefault((f, text), (line, value))
 
-    def guess_successes(self) -> dict[str, str]:
-        """Return the value that would mean success for each name of an operation, if the field has outcomes at all.
+    def count_values(self) -> Counter[str]:
+        return sum(self._counts.values(), Counter())
 
-        Successful reads differ in a field such as the client's region, and all operations differ in a request's ID.
-        """
-        totals = sum(self._counts.values(), Counter[str]())
-        if len(self.of_reads) > 1 or len(totals) == totals.total():
+    def may_hold_outcomes(self) -> bool:
+        """Return false for a field like a request's ID, or like a region, which varies in reads and updates alike."""
+        counts = self.count_values()
+        is_id = len(counts) == counts.total() or len(self._of_reads) > MAX_OUTCOME_WORDS
+        is_region = len(self._of_reads) > 1 and bool(self._find_shared_values())
+        return not (is_id or is_region)
+
+    def guess_successes(self, outcome: Status) -> dict[str, Collection[str]]:
+        """Return the values that would mean success, for each name of an operation that also has other values."""
+        if outcome == "fail" and not self._of_reads:  # or `region=us` on some of a lock's operations would be a failure
             return {}
-        of_read = next(iter(self.of_reads), None)
-        is_shared = bool(of_read) and any(of_read in counts for f, counts in self._counts.items() if f not in READS)
-        successes = {}
+        successes: dict[str, Collection[str]] = {}
         for f, counts in self._counts.items():
-            [(usual, count)] = counts.most_common(1)
-            if of_read is not None and (is_shared or of_read in counts):
-                successes[f] = of_read
-            elif 2 * count >= counts.total():  # updates may have a word of their own, such as STORED
-                successes[f] = usual
+            guess = self._guess_successes_among(counts, outcome)
+            hides_nothing = outcome == "fail" and f in READS
+            if not (hides_nothing or counts.keys() <= guess):
+                successes[f] = guess
         return successes
 
-    def suspect(self, name: str, successes: Mapping[str, str], outcome: Status) -> Iterator[Suspect]:
-        """Yield the reading with these values for success, unless no operation has another value."""
-        for (f, text), (line, value) in self._first.items():
-            if successes.get(f, text) != text:
-                yield Suspect(name, successes, outcome, line, value)
-                return
+    def _guess_successes_among(self, counts: Counter[str], outcome: Status) -> set[str]:
+        """Return the values that would mean success for operations of one name, which have these values."""
+        # An empty value shows less: `size` is empty in reads and deletes, but not in writes.
+        if any(self._find_shared_values()) or not self._of_reads.isdisjoint(counts):
+            return self._of_reads
+        [(usual, count)] = counts.most_common(1)
+        has_few_words = count > 1 and len(counts) <= MAX_OUTCOME_WORDS
+        if len(counts) == 1 or not (has_few_words or 2 * count >= counts.total()):
+            return set(counts)
+        # The words are particular to these operations, such as KEPT and DROPPED, and either word may mean success.
+        return {usual} if outcome == "fail" else set()
+
+    def _find_shared_values(self) -> set[str]:
+        """Return the values of successful reads that updates have too."""
+        return {text for f, counts in self._counts.items() if f not in READS for text in self._of_reads & counts.keys()}
 
 
 def flatten(fields: Fields, excluded: Collection[str]) -> Fields:
@@ -198,7 +229,9 @@ def _walk(fields: Fields, excluded: Collection[str], prefix: str, depth: int) ->
 
 
 def _to_text(value: object) -> str:
-    return "" if value is None else str(value)[:MAX_VALUE_LENGTH]
+    """Return the value as text. In a sentence such as `done in 3 ms`, the numbers are left out."""
+    text = "" if value is None else str(value)[:MAX_VALUE_LENGTH]
+    return re.sub(r"\d+", "N", text) if " " in text else text
 
 
 def _has_read_data(completion: Event) -> bool:

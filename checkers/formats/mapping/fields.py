@@ -17,17 +17,25 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.formats.jepsen.independent import is_transaction
 from splitbrain.checkers.formats.jepsen.kafka import add_seek
-from splitbrain.checkers.formats.mapping.names import matches_name, strip_colon
-from splitbrain.checkers.formats.mapping.outcomes import OUTCOMES, infer_outcome, is_error, is_not_found, parse_status
-from splitbrain.checkers.formats.mapping.paths import FieldPaths
-from splitbrain.checkers.formats.mapping.returns import CallMatcher, translate_kind
-from splitbrain.checkers.formats.mapping.suspects import (
+from splitbrain.checkers.formats.mapping.failures import (
+    DoubtfulReturn,
     FamiliarFailures,
-    Suspect,
+    OutcomeField,
     ValueCounts,
     advise_on_outcomes,
     flatten,
 )
+from splitbrain.checkers.formats.mapping.names import matches_name, strip_colon
+from splitbrain.checkers.formats.mapping.outcomes import (
+    HTTP_OUTCOMES,
+    OUTCOMES,
+    infer_outcome,
+    is_error,
+    is_not_found,
+    parse_status,
+)
+from splitbrain.checkers.formats.mapping.paths import FieldPaths
+from splitbrain.checkers.formats.mapping.returns import CallMatcher, translate_kind
 from splitbrain.checkers.history.columnar.events import TYPES
 from splitbrain.checkers.history.display import READ_OPERATIONS, format_value, format_values, one_line
 from splitbrain.checkers.history.operation import (
@@ -49,6 +57,7 @@ NATIVE_LEASE = "lease_ns"
 """The native field with the role `lease`. A field that is only called `lease` often holds an ID."""
 ROLES = (
     *(name for name in Event.__struct_fields__ if name != NATIVE_LEASE),
+    "status",
     "result",
     "start",
     "end",
@@ -91,8 +100,9 @@ FALLBACK_TIME_NAMES = rf"({_CLOCK}|(logged|recorded)at|when|now)({_UNIT})?|(epoc
 
 REQUIRED_FIELDS_HINT = (
     "an event needs type, process and f, and a whole operation needs f, start and end; "
-    "use --field STANDARD=NAME if a field has another name, or --field f=Input.Op if it is nested"
+    "use --field STANDARD=NAME if a field has another name, or a path such as --field f=Input.Op if it is nested"
 )
+RETURN_STATUS_HINT = "the type tells calls from returns; for the outcome of a return, use --field status=NAME"
 MAX_IGNORED_FIELDS = 64
 MAX_UNKNOWN_STATUSES = 8
 FINAL = "final?"  # Maelstrom marks final reads with this field
@@ -111,7 +121,7 @@ class FieldMapper:
 
     `names` maps each role to its field name in the file. It starts with the `overrides` from `--field`, and grows as
     new fields are seen. `renames` translates the names of operations and outcomes. The `excluded` fields get no role.
-    An operation that one of the `suspects` marks gets that suspect's outcome, instead of counting as successful.
+    An operation that one of the `outcome_fields` marks gets the outcome of that field, instead of being successful.
     """
 
     def __init__(
@@ -120,13 +130,13 @@ class FieldMapper:
         overrides: Mapping[str, str] | None = None,
         renames: Mapping[str, str] | None = None,
         excluded: Collection[str] = (),
-        suspects: Sequence[Suspect] = (),
+        outcome_fields: Sequence[OutcomeField] = (),
     ) -> None:
         self.source = source
         self.overrides = overrides or {}
         self.renames = renames or {}
         self.excluded = excluded
-        self._suspects = suspects
+        self._outcome_fields = outcome_fields
         self._failures = FamiliarFailures()
         self.value_counts = ValueCounts()
         self._unknown_statuses: dict[str, tuple[int, object]] = {}  # by text, the first line and the value
@@ -140,7 +150,8 @@ class FieldMapper:
         self.annotation_count = self.first_annotation = 0
         self.first_stated_ok = self.first_assumed_ok = 0  # line numbers: with a status, and without
         self.first_not_found = 0  # the line of a read whose error was treated as a result of null
-        self.doubtful_return: tuple[int, str, object] | None = None  # the line, the field and its value
+        self.doubtful_return: DoubtfulReturn | None = None  # the first
+        self.doubtful_refusal: DoubtfulReturn | None = None  # the first that may have failed for certain
         self.dropped_line = 0  # the last line, if it was cut off and therefore ignored
         self.unterminated_cas_line = 0  # the last line, if it is a failed cas whose error may be cut off
         self.final_events: set[tuple[int, Process]] = set()  # by line, those marked as FINAL
@@ -164,7 +175,7 @@ class FieldMapper:
     @property
     def assumes_success(self) -> bool:
         """Whether operations count as successful because no field is mapped to outcomes or to errors."""
-        return bool(self.first_assumed_ok) and not {"type", "error"} & self.names.keys()
+        return bool(self.first_assumed_ok) and not {"type", "status", "error"} & self.names.keys()
 
     @property
     def unlisted(self) -> dict[str, IgnoredField]:
@@ -191,13 +202,31 @@ class FieldMapper:
         text = str(strip_colon(name))
         return self.renames.get(text) or self.renames.get(text.lower())
 
-    def _rename_type(self, by_role: dict[str, Any]) -> None:
-        """Apply `renames` to the type. A missing outcome is called `null`, unless an error gives the outcome."""
+    def _rename_type(self, by_role: dict[str, Any], may_be_empty: bool) -> None:
+        """Apply `renames` to the type. An empty outcome is called `null`, unless an error gives the outcome."""
         renamed = self._look_up(by_role["type"]) if "type" in by_role else None
-        if self.are_operations and by_role.get("type") is None and not is_error(by_role.get("error")):
+        if may_be_empty and by_role.get("type") is None and not is_error(by_role.get("error")):
             renamed = self.renames.get("null", renamed)
         if renamed in TYPES:
             by_role["type"] = renamed
+
+    def _apply_status(self, by_role: dict[str, Any], f: str, is_return: bool, line: int) -> None:
+        """Let the field with the role `status` give the outcome, if the type is absent, a success or just a return."""
+        kind = by_role.get("type")
+        if not (is_return or parse_status(kind) == "ok" or (kind is None and self.are_operations)):
+            return
+        status = by_role["type"] = by_role.get("status")
+        self._rename_type(by_role, may_be_empty=True)
+        if self.are_operations:
+            return
+        is_stated = by_role["type"] is not None
+        by_role["type"] = self._parse_outcome(by_role, f, line)
+        if is_mismatch(status):
+            by_role["error"] = "mismatch"  # the models look only at the error
+        if by_role["type"] == "ok" and is_stated:
+            self.first_stated_ok = self.first_stated_ok or line
+        elif by_role["type"] == "ok":
+            self.first_assumed_ok = self.first_assumed_ok or line
 
     def to_events(self, record: Record, line: int) -> Sequence[Event]:
         """Return the events of a record: none, one, or a call and its completion. Raises HistoryError.
@@ -207,8 +236,11 @@ class FieldMapper:
         record = self.learn_fields(record)
         by_role = {role: record[name] for role, name in self.names.items() if name in record}
         has_other_fields = len(by_role) < len(record)
-        if self.renames:
-            self._rename_type(by_role)
+        has_status = "status" in self.overrides
+        # With a status, `--rename false=ok` is meant for that status, not for Porcupine's type of a call.
+        keeps_type = has_status and translate_kind(by_role.get("type")) is not None
+        if self.renames and not keeps_type:
+            self._rename_type(by_role, may_be_empty=bool(self.are_operations) and not has_status)
         if self.defaults:
             self._fill_defaults(by_role)
         is_return = self._has_returns and translate_kind(by_role.get("type")) == "ok"
@@ -216,6 +248,8 @@ class FieldMapper:
             self._match_with_call(by_role, line)
         process = strip_colon(as_integer(by_role.get("process")))
         f = self.rename(by_role.get("f"))
+        if has_status and process != NEMESIS and type(f) is str:
+            self._apply_status(by_role, f, is_return, line)
         kind = strip_colon(by_role.get("type"))
         if self.paths.parts:
             self._choose_among_fields(by_role, f)
@@ -229,7 +263,8 @@ class FieldMapper:
             return []
         for role in self._list_required_roles(has_type=bool(kind)):
             if by_role.get(role) is None:
-                raise HistoryError(f"{self.source}:{line}: not an event: it has no {role}; {REQUIRED_FIELDS_HINT}")
+                hint = RETURN_STATUS_HINT if role == "type" and role in self.overrides else REQUIRED_FIELDS_HINT
+                raise HistoryError(f"{self.source}:{line}: not an event: it has no {role}; {hint}")
         if type(process) in (list, dict) or type(f) is not str:
             expected = "a process must be an integer or a string, and f must be the name of an operation"
             expected += f"; name it with --rename {format_value(f)}=NAME" if isinstance(f, int) else ""
@@ -240,11 +275,8 @@ class FieldMapper:
             events = self._split_operation(by_role, f"of line {line}" if process is None else process, f, line)
         else:
             events = [_build_event(by_role, kind, process, f)]
-        if events[-1].type == "ok" and (is_return or kind is None):
-            unlisted = self._select_unlisted(record) if has_other_fields or self.overrides else {}
-            events[-1] = self._assume_ok(events[-1], unlisted, line)
-        elif events[-1].type == "ok" and self.are_operations:
-            self.first_stated_ok = self.first_stated_ok or line
+        if events[-1].type == "ok" and (self.are_operations or (is_return and not has_status)):
+            events[-1] = self._examine_success(events[-1], kind, record, line)
         if has_other_fields and f == "assign" and any(record[name] is True for name in filter(self._is_seek, record)):
             events = [add_seek(event, True) if event.value is not None else event for event in events]
         if has_other_fields or self.overrides:
@@ -260,7 +292,7 @@ class FieldMapper:
         kind = strip_colon(by_role.get("type"))
         error = by_role.get("error")
         if self._has_returns and (translated := translate_kind(kind)):
-            kind = self._infer_outcome(error) if translated == "ok" else translated
+            kind = infer_outcome(error) if translated == "ok" else translated
             by_role["type"] = kind
         if _is_event_type(kind) and strip_colon(by_role.get("process")) != NEMESIS:
             self.calls.complete(by_role, kind, line)
@@ -349,32 +381,34 @@ class FieldMapper:
             elif value is not None and len(self.ignored) < MAX_IGNORED_FIELDS and not self._is_seek(name):
                 self.ignored[name] = IgnoredField(line, value, event)
 
-    def _select_unlisted(self, record: Record) -> Record:
-        """Return the fields of the record that have no role, and that the user has not excluded."""
-        explained = {*self.names.values(), *self.paths.parts, *self.excluded}
-        return {name: value for name, value in record.items() if name not in explained}
+    def _examine_success(self, completion: Event, kind: object, record: Record, line: int) -> Event:
+        """Return the completion of a whole operation or a return, after looking for failures in its ignored fields.
 
-    def _assume_ok(self, completion: Event, unlisted: Record, line: int) -> Event:
-        """Return a completion that has no status: as successful, unless a suspect marks it. Raises HistoryError."""
-        if self.are_operations:
+        Raises HistoryError.
+        """
+        if self.are_operations and kind is not None:
+            self.first_stated_ok = self.first_stated_ok or line
+            if str(kind) not in HTTP_OUTCOMES:  # the body of a reply with the status 200 may still be a refusal
+                return completion
+        explained = {*self.names.values(), *self.paths.parts, *self.excluded}
+        unlisted = {name: value for name, value in record.items() if name not in explained}
+        if not self.are_operations:
+            self._note_doubtful_return(unlisted, line)
+        elif kind is None:
             self.first_assumed_ok = self.first_assumed_ok or line
             self._refuse_familiar_failure(unlisted, line)
-            if "type" in self.names:  # the file has a field for outcomes, which is just empty here
+            if "type" in self.names or "status" in self.names:  # the field of outcomes is known, and just empty here
                 return completion
-        else:
-            self._note_doubtful_return(unlisted, line)
         fields = flatten(unlisted, self.excluded)
-        self.value_counts.add(completion, fields, line)
-        for suspect in self._suspects:
-            if suspect.marks(completion.f, fields):
-                return replace(completion, type=suspect.outcome)
-        return completion
+        self.value_counts.add(completion, fields)
+        marking = next((field for field in self._outcome_fields if field.marks(completion.f, fields)), None)
+        return completion if marking is None else replace(completion, type=marking.outcome)
 
     def _refuse_familiar_failure(self, unlisted: Record, line: int) -> None:
         """Raise HistoryError if an ignored field says that a whole operation did not succeed."""
         for name, value in unlisted.items():
             role = self._failures.guess_role(name, value)
-            if role in self.overrides:
+            if role in self.overrides or (role == "type" and "status" in self.overrides):
                 self.dismissed.add(name)
             elif role is not None:
                 problem = f"the field {format_value(name)} says {format_value(value)}, but was ignored"
@@ -383,13 +417,11 @@ class FieldMapper:
     def _note_doubtful_return(self, unlisted: Record, line: int) -> None:
         """Remember the first ignored field which says that a return was no success. A boolean may be a result."""
         for name, value in unlisted.items():
-            if value is not False and self._failures.guess_role(name, value):
-                self.doubtful_return = self.doubtful_return or (line, name, value)
-
-    def _infer_outcome(self, error: object) -> str:
-        """Return how an operation without a status ended. `renames` can say what an error, or its absence, means."""
-        renamed = self.renames.get("null") if error is None else self._look_up(error)
-        return renamed if renamed in ("ok", "fail", "info") else infer_outcome(error)
+            if value is not False and (role := self._failures.guess_role(name, value)):  # `false` may be a result
+                doubt = DoubtfulReturn(line, name, value, "status" if role == "type" else role)
+                self.doubtful_return = self.doubtful_return or doubt
+                if doubt.may_be_refusal:
+                    self.doubtful_refusal = self.doubtful_refusal or doubt
 
     def _split_operation(self, by_role: Record, process: Process, f: str, line: int) -> list[Event]:
         """Return the invocation and the completion of a whole operation.
@@ -408,10 +440,18 @@ class FieldMapper:
         return [call, replace(end, index=MISSING, time=by_role.get("end"))]
 
     def _infer_status(self, by_role: Record, f: str, line: int) -> Status:
-        """Infer the status of a whole operation from its type, error, result and end time. Raises HistoryError.
+        """Return the status of a whole operation. Without an end, ok becomes info, and fail raises HistoryError."""
+        status = self._parse_outcome(by_role, f, line)
+        if parse_timestamp(by_role.get("end")) != MISSING:
+            return status
+        if status == "fail":
+            raise HistoryError(f"{self.source}:{line}: it failed but has no end; add an end, or record it as info")
+        return "info"
 
-        Without an end time, ok becomes info, and fail is an error. A read that found no key is ok, and is noted in
-        `first_not_found`.
+    def _parse_outcome(self, by_role: Record, f: str, line: int) -> Status:
+        """Return the outcome that the type, the error and the result of an operation give.
+
+        A read that found no key is ok, and is noted in `first_not_found`.
         """
         kind = by_role.get("type")
         error = by_role.get("error")
@@ -422,17 +462,11 @@ class FieldMapper:
             kind = "ok"
             self.first_not_found = self.first_not_found or line
         if kind is None:
-            kind = self._infer_outcome(error)
+            kind = infer_outcome(error)
         status = parse_status(kind)
-        if status is None:  # `require_complete` reports all such statuses at once
-            if len(self._unknown_statuses) < MAX_UNKNOWN_STATUSES:
-                self._unknown_statuses.setdefault(str(strip_colon(kind)), (line, kind))
-            return "info"
-        if parse_timestamp(by_role.get("end")) != MISSING:
-            return status
-        if status == "fail":
-            raise HistoryError(f"{self.source}:{line}: it failed but has no end; add an end, or record it as info")
-        return "info"
+        if status is None and len(self._unknown_statuses) < MAX_UNKNOWN_STATUSES:  # `require_complete` reports them
+            self._unknown_statuses.setdefault(str(strip_colon(kind)), (line, kind))
+        return status or "info"
 
     def require_complete(self, event_count: int) -> None:
         """Raise HistoryError, at the end of the file, for unknown statuses, missing fields or mixed units of time."""
@@ -458,11 +492,14 @@ class FieldMapper:
         if not self._unknown_statuses:
             return
         lines, statuses = zip(*self._unknown_statuses.values(), strict=True)
-        found = f"{self.names['type']} {format_values(statuses, MAX_UNKNOWN_STATUSES)}"
+        field = self.names.get("status") or self.names["type"]
+        problem = f"{field} {format_values(statuses, MAX_UNKNOWN_STATUSES)}"
         expected = "expected ok, fail (it certainly did not happen) or info (its outcome is unknown)"
         renames = quote(",".join(f"{text}=OUTCOME" for text in self._unknown_statuses))
         advice = f"say which with --rename {renames}"
-        raise HistoryError(one_line(f"{self.source}:{lines[0]}: {found}; {expected}; {advice}"))
+        if any(re.search("[,=]", text) for text in self._unknown_statuses):  # --rename cannot name such a status
+            advice = "record each outcome as one word"
+        raise HistoryError(one_line(f"{self.source}:{lines[0]}: {problem}; {expected}; {advice}"))
 
 
 def parse_time_unit(name: str) -> str | None:

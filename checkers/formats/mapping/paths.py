@@ -1,4 +1,4 @@
-"""The names that `--field` takes for nested fields, as in `Input.Op`, and for several fields, as in `bucket,name`."""
+"""Resolve the names in `--field` that stand for a nested field (`Input.Op`) or for several fields (`bucket,name`)."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

@@ -140,7 +140,8 @@ class CheckFlags:
             "start or end. For example, result=got says that the field `got` holds the result, and f=Input.Op or "
             "key=args.0 names a nested field. With key=bucket,name, two fields together are the key. With "
             "cas=old,new, two fields hold the values of a cas. With result=got,swapped, the result of a cas is "
-            "in the second field. With id=request, that field matches each invocation with its completion.",
+            "in the second field. With id=request, that field matches each invocation with its completion. "
+            "With status=reply, that field gives the outcome of a return, or of an operation whose type is a success.",
         ),
     ] = None
     renames: Annotated[
@@ -150,7 +151,7 @@ class CheckFlags:
             metavar="OLD=NEW",
             group=Group.MAPPING,
             help="Rename an operation, as in fetch=read or 0=get. With the new name invoke, ok, fail or info, rename "
-            "an outcome or an error, as in no=fail, or null=info for an empty outcome.",
+            "an outcome, as in no=fail, or null=info for an empty outcome.",
         ),
     ] = None
     results: Annotated[

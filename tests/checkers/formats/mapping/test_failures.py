@@ -165,7 +165,7 @@ def mark(calls, marks, name="c"):
 writers = st.sampled_from([write_operations, write_calls_and_returns])
 
 
-@pytest.mark.parametrize(("write", "role"), [(write_operations, "type"), (write_calls_and_returns, "error")])
+@pytest.mark.parametrize(("write", "role"), [(write_operations, "type"), (write_calls_and_returns, "status")])
 @pytest.mark.parametrize(("usual", "other"), [("A", "X"), (None, "gave up"), ("A", None), (1, 7)])
 @pytest.mark.parametrize(
     ("reads", "outcome", "code"),
@@ -181,7 +181,7 @@ def test_unfamiliar_outcomes_give_no_wrong_verdict(expect, write, role, usual, o
 
 @pytest.mark.parametrize("write", [write_operations, write_calls_and_returns])
 @pytest.mark.parametrize(("read", "code"), [("read 1", 0), ("read 9", 1)])
-def test_a_verdict_that_does_not_depend_on_a_suspect_stands(expect, write, read, code):
+def test_a_verdict_that_does_not_depend_on_the_field_stands(expect, write, read, code):
     expect(write(mark(f"write 2,write 1,{read}", "XAA")), code)
 
 
@@ -194,6 +194,92 @@ def test_a_column_of_errors_does_not_hide_a_column_of_outcomes(expect, reads):
 def test_a_field_with_two_roles_does_not_hide_a_column_of_outcomes(expect):
     text = write_operations(mark("write 1,write 2,read 2,read 2", "AXAA"))
     expect(text, 254, "type=c", "--field result=value")
+
+
+@pytest.mark.parametrize(("word", "code"), [("fail", 1), ("timeout", 0)])
+def test_the_status_of_a_return_is_read_like_the_status_of_an_operation(expect, word, code):
+    text = write_calls_and_returns(mark("write 1,read 1", [word, "ok"], "status"))
+    expect(text, 254 if code else 0)
+    expect(text, code, options="--field status=status")
+    expect(text, 254, "--field status=NAME", "--field type=status")
+
+
+def test_a_timeout_does_not_hide_a_later_refusal(expect):
+    expect(write_calls_and_returns(mark("write 1,write 2,read 2", ["timeout", "fail", "ok"], "status")), 254, "h:4")
+
+
+@pytest.mark.parametrize("write", [write_operations, write_calls_and_returns])
+@pytest.mark.parametrize(("status", "code"), [("fail", 1), (None, 0)])
+def test_a_status_outranks_an_error(expect, write, status, code):
+    refused, read = mark("write 1,read 1", [status, "ok"])
+    expect(write([refused | {"error": "no quota"}, read]), code, options="--field status=c")
+
+
+@pytest.mark.parametrize(("unknown", "code"), [(True, 0), (False, 1)])
+def test_a_boolean_status_is_renamed_but_not_the_boolean_kind_of_an_event(expect, unknown, code):
+    text = write_calls_and_returns(mark("write 1,write 2,read 1", [False, unknown, False]))
+    text = text.replace('"type": "call"', '"Kind": false').replace('"type": "return"', '"Kind": true')
+    expect(text, code, options="--field status=c --rename true=info,false=ok")
+
+
+def test_an_unknown_status_of_a_return_is_refused(expect):
+    text = write_calls_and_returns(mark("write 1,read 1", "XA"))
+    expect(text, 254, "X=OUTCOME", "--field status=c --rename A=ok")
+
+
+def test_an_empty_status_of_a_return_causes_no_alarm(expect):
+    text = write_calls_and_returns(mark("write 1,write 2,read 1", ["ok", None, "ok"]))
+    expect(text, 254, "null=info", "--field status=c")
+    expect(text, 1, options="--field status=c --rename null=ok")
+
+
+@pytest.mark.parametrize(("old", "code"), [(1, 1), (3, 0)])
+def test_a_return_with_the_status_mismatch_is_an_observation(expect, old, code):
+    operations = [{"f": "write", "value": 1, "c": "ok"}, {"f": "cas", "value": [old, 2], "c": "mismatch"}]
+    expect(write_calls_and_returns(operations), code, options="--field status=c")
+
+
+@pytest.mark.parametrize(("read", "code"), [(2, 1), (1, 0), (3, 0)])
+def test_a_reply_with_the_status_200_may_be_a_refusal(expect, read, code):
+    rows = ["write,1,200,A", "write,2,200,X", "write,3,503,", f"read,{read},200,A"]
+    text = table("f,value,status,c", *rows)
+    expect(text, 0 if read == 3 else 254, "" if read == 3 else "status=c")
+    expect(text, code, options="--field status=c --rename A=ok,X=fail")
+
+
+def test_a_stated_success_is_not_doubted(expect):
+    expect(table("f,value,status,c", "write,1,ok,A", "write,2,ok,X", "read,2,ok,A"), 0)
+
+
+def test_most_attempts_on_a_lock_may_be_refused(expect):
+    rows = ["acquire,a,GOT", "acquire,b,BUSY", "acquire,c,BUSY", "release,a,GOT"]
+    expect(table("f,value,c", *rows), 254, "type=c")
+    expect(table("f,value,c", *rows), 0, options="--field type=c --rename GOT=ok,BUSY=fail")
+
+
+@pytest.mark.parametrize("reads", ["read 3,read 3", "read 2,read 2"])
+@pytest.mark.parametrize(
+    "marks",
+    [
+        ["KEPT", "KEPT", "DROPPED", "CACHE", "DISK"],
+        ["done in 1 ms", "done in 2 ms", "sent back by n2", "done in 3 ms", "done in 4 ms"],
+    ],
+)
+def test_successful_reads_may_differ_in_a_field_of_outcomes(expect, reads, marks):
+    expect(write_operations(mark(f"write 1,write 2,write 3,{reads}", marks)), 254, "type=c")
+
+
+def test_the_counterexample_has_no_operation_that_may_have_failed(expect):
+    rows = ["write,1,A", "read,,X", "write,2,A", "read,1,A"]
+    ended = expect(table("f,value,c", *rows), 1, "(h:5)")
+    assert "null" not in ended.stdout
+
+
+def test_a_key_and_outcomes_may_excuse_a_violation_only_together(expect):
+    rows = ["write,a,1,A", "write,b,2,A", "write,a,3,X", "read,a,1,A", "read,b,2,A", "read,a,3,A"]
+    text = table("f,tenant,value,c", *rows)
+    expect(text, 254, "key=tenant")
+    expect(text, 0, options="--field key=tenant --field type=c --rename A=ok,X=info")
 
 
 def test_updates_may_have_many_ways_to_fail(expect):
@@ -247,6 +333,10 @@ def test_a_second_check_that_is_too_hard_leaves_the_question(expect, monkeypatch
 
 def test_a_history_without_reads_gives_no_reason_to_doubt_a_valid_verdict(expect):
     expect(table("f,region", "acquire,eu", "release,eu", "acquire,us", "release,eu"), 0)
+
+
+def test_a_status_that_cannot_be_renamed_gets_other_advice(expect):
+    assert "--rename" not in expect(table("f,value,status", 'write,1,"no, sorry"'), 254).stderr
 
 
 def test_all_unknown_statuses_are_named_at_once(expect):
