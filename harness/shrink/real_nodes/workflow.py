@@ -51,7 +51,7 @@ def shrink_to_scenario(
     began_cpu_s = time.process_time()
     target = failure.target
     test = target.apply_to(test)
-    say(f"shrinking {target.signature} on {test.environment} nodes, for about {wall_s:g} s")
+    say(f"shrinking {target.signature} on {test.environment} nodes, with a budget of {wall_s:g} s")
 
     def say_with_time(text: str) -> None:
         say(f"{time.monotonic() - began_s:4.0f} s  {text}")
