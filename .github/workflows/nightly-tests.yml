@@ -35,6 +35,8 @@ jobs:
             3.15
             ${{ matrix.python }}
       - run: sudo scripts/system-packages test
+      # A test builds the client skeleton, which needs a current Rust.
+      - run: rustup update stable
       # Without this, only root can create the namespaces of the local environment.
       - run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
       # The tests of --env vm download Ubuntu's QEMU and kernel, as a user's first run does. Here they are never skipped.
