@@ -39,7 +39,7 @@ class Audit(Struct, frozen=True):
     """
     obligations: Sequence[Obligation] = ()
     """What the audits checked: first everything that earlier audits did not confirm, and then everything that the last
-    audit checked. The list is empty before revision 6.
+    audit checked.
     """
 
 

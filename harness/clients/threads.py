@@ -475,15 +475,11 @@ class ClientLoops:
         if loop is not self._shared:
             loop.end()
 
-    async def finish(self, limit_s: float, in_order: bool = False) -> None:
-        """Wait up to `limit_s` for all clients to close, then stop the shared loop and restore the GC threshold.
-
-        `in_order` waits for one client at a time, which changes the digest of a simulated program.
-        """
+    async def finish(self, limit_s: float) -> None:
+        """Wait up to `limit_s` for all clients to close, then stop the shared loop and restore the GC threshold."""
         waiting = ClientThread()
         closing = list(self._closing)
-        wait_for_all = _wait_in_order if in_order else wait
-        await asyncio.wrap_future(waiting.submit(lambda: wait_for_all(closing, limit_s)))
+        await asyncio.wrap_future(waiting.submit(lambda: _wait_in_order(closing, limit_s)))
         waiting.end()
         self._shared.end()
         gc.set_threshold(*self._thresholds)

@@ -57,7 +57,7 @@ DELIBERATE_SIGNALS: Final = ("SIGABRT",)
 """The crash signals with which a correct program may give up."""
 
 _UNSETTLING_CAUSES = (KILLED, SHUT_DOWN, PAUSED)
-"""Workloads retire keys around this downtime, so another cause here needs a revision (`definition.revisions`)."""
+"""Workloads retire keys around this downtime."""
 
 _MIN_CATCH_UP_S = 0.5
 """How long a node that is back counts as catching up, even if its clients succeed: another node may answer them."""

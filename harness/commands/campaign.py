@@ -90,7 +90,7 @@ class PlanOptions:
             group=Group.COMMON,
             help="Start no more runs after this time. With --nemesis explore, the campaign shortens its first runs, "
             "down to 5 s, if some profile would otherwise get no run. It never shortens runs if you give "
-            "--time-limit, in the simulator, with dask, or in a revision before 11.",
+            "--time-limit, in the simulator, or with dask.",
         ),
     ] = None
     runs: Annotated[int | None, Flag(group=Group.CAMPAIGN, help="Start at most this many runs.")] = None

@@ -44,7 +44,6 @@ from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.systems.helpers import list_helper_names
 from splitbrain.harness.systems.support import declares
 from splitbrain.harness.workloads import WORKLOADS, is_served
-from splitbrain.harness.workloads.pace import MIN_WRITERS
 
 
 def validate_test(test: Test, *, runs_own_code: bool = False) -> Test:
@@ -201,10 +200,7 @@ def _find_number_problems(test: Test) -> list[str]:
     names = (*TIMEOUT_FIELDS.values(), "check_limit_s")
     values = {name: value for name in names if (value := getattr(test, name)) is not UNSET}
     out_of_range = [(name, value) for name, value in values.items() if not 0 < value <= MAX_SECONDS]
-    errors = [f"{name} {value:g}: must be greater than 0 and at most {MAX_SECONDS:g}" for name, value in out_of_range]
-    if not 0 <= test.writers <= MIN_WRITERS:
-        errors.append(f"writers {short(str(test.writers))}: must be 0 to {MIN_WRITERS}")
-    return errors
+    return [f"{name} {value:g}: must be greater than 0 and at most {MAX_SECONDS:g}" for name, value in out_of_range]
 
 
 def find_seed_problems(seed: int) -> list[str]:

@@ -30,7 +30,6 @@ from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
 from splitbrain.harness.stored_runs.run import SavedResults, read_results
-from splitbrain.harness.workloads.pace import MIN_WRITERS
 
 _FIELDS_RESET_TO_DEFAULT = ("check_limit_s",)
 
@@ -160,7 +159,7 @@ def _to_simulated_test(artefact: Artefact) -> Test:
         field.name: field.default for field in msgspec.structs.fields(Test) if field.name in _FIELDS_RESET_TO_DEFAULT
     }
     test = test.with_timeouts(read_timeouts(test.system_class, test.timeout_options))
-    return replace(test, nodes=node_names(len(test.nodes)), writers=MIN_WRITERS, **defaults)
+    return replace(test, nodes=node_names(len(test.nodes)), **defaults)
 
 
 def _follow_leader(window: FaultWindow, leader: str | None) -> FaultWindow:

@@ -54,7 +54,7 @@ class Competition:
         session = self._session
         session.keys.include_all_keys()
         subject = create_subject(session, self._driver, self._workers)
-        return await examine(subject, Healing(), earlier=(), wants_audit=True)
+        return await examine(subject, Healing(), earlier=())
 
     async def wait_healthy(self, limit_s: float) -> Problem | None:
         """Wait as a run does, in which these clients send updates if a node does not catch up without."""

@@ -65,7 +65,7 @@ class Fault:
     - If the node is a follower and the fault has worked only at leaders, or the reverse, the run has a warning.
 
     In the last two cases, the audit also calls the fault at a node where it must work, and a failure there makes the
-    run invalid. Revisions before 10 do not repeat failed calls.
+    run invalid.
     """
 
     name: str

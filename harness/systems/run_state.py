@@ -81,18 +81,10 @@ def find_loops(system: HasRunState) -> ClientLoops:
     return state.client_loops
 
 
-async def finish_clients(system: HasRunState, timeout_s: float, in_order: bool = False) -> Blocking:
+async def finish_clients(system: HasRunState, timeout_s: float) -> Blocking:
     """Wait for the adapter's clients to close, and return which of their methods blocked the event loop."""
     loops = get_run_state(system).client_loops
     if loops is None:
         return Blocking()
-    await loops.finish(timeout_s, in_order)
+    await loops.finish(timeout_s)
     return Blocking(loops.blocking, loops.are_apart)
-
-
-async def finish_clients_in_order(system: HasRunState, timeout_s: float) -> Blocking:
-    """Like `finish_clients`, but the digest of a simulated program does not depend on its heap.
-
-    The arguments of a call are sent to the simulated adapter, so earlier revisions cannot pass another one.
-    """
-    return await finish_clients(system, timeout_s, in_order=True)
