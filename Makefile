@@ -38,7 +38,7 @@ test-setup: $(TEST_SETUP) ## add what only tests, linters and the manual use
 demo: setup ## test a correct Raft, then a broken one
 	$(VENV)/bin/splitbrain demo
 
-# Each test belongs to one of four tiers; see tests/support/tiers.py.
+# Each test belongs to one of four tiers; see tests/support/plugins/tiers.py.
 test: test-setup ## run the quick tests; more options in PYTEST_ARGS="..."
 	$(PYTEST) --tier quick --durations 10 --durations-min 1 $(PYTEST_ARGS)
 
@@ -74,31 +74,31 @@ reference: test-setup ## generate docs/reference from the code
 	$(VENV)/bin/python scripts/generate_reference.py
 
 fuzz: setup ## compare verdicts on random histories with brute force; options in FUZZ_ARGS="--count N --seed S --jobs N"
-	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.oracles.fuzz $(FUZZ_ARGS)
 
 fuzz-models: setup ## do the same with models as users write them
-	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_models $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.oracles.fuzz_models $(FUZZ_ARGS)
 
 fuzz-queues: setup ## compare verdicts on longer histories of queues and stacks with the search
-	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_queues $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.oracles.fuzz_queues $(FUZZ_ARGS)
 
 fuzz-isolation: test-setup ## compare verdicts on transactions with brute force, at every isolation level
-	PYTHONPATH=tests $(VENV)/bin/python -m support.isolation_oracle $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.oracles.isolation_oracle $(FUZZ_ARGS)
 
 fuzz-promises: setup ## compare verdicts on reentrant locks, total queues, eventual consistency and logs with brute force
-	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_promises $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.oracles.fuzz_promises $(FUZZ_ARGS)
 
 fuzz-deletes: setup ## compare verdicts on registers and sets with deletes with brute force
-	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_deletes $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.oracles.fuzz_deletes $(FUZZ_ARGS)
 
 fuzz-watches: setup ## compare verdicts on watches and scans with brute force
-	PYTHONPATH=tests $(VENV)/bin/python -m support.watch_oracle $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.oracles.watch_oracle $(FUZZ_ARGS)
 
 fuzz-leases: setup ## compare verdicts on locks and keys with leases with brute force
-	PYTHONPATH=tests $(VENV)/bin/python -m support.lease_oracle $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.oracles.lease_oracle $(FUZZ_ARGS)
 
 fuzz-kernels: test-setup ## compare the compiled kernels with the same kernels as plain Python
-	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_kernels $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.oracles.fuzz_kernels $(FUZZ_ARGS)
 
 lock: setup ## pin the newest versions that pyproject.toml allows
 	$(LOCK) --extra docker --extra ssh --extra databases --extra scale --extra sim --extra report --output-file requirements.lock

@@ -2,7 +2,8 @@
 
     python benchmarks/crash_points.py [--row NAME] [--runs N] [--jobs N]
 
-Every run begins with an empty sweep, and ends at its first failure. tests/support/crashing_store.py describes the bugs.
+Every run begins with an empty sweep, and ends at its first failure. tests/support/toys/crashing_store.py describes the
+bugs.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from pathlib import Path
 
 from repeated_runs import Row, parse_options, print_results, run_all
 
-STORE = "--system tests/support/crashing_store.py --env local --nodes 1 --time-limit 120 --recovery-timeout 10"
+STORE = "--system tests/support/toys/crashing_store.py --env local --nodes 1 --time-limit 120 --recovery-timeout 10"
 
 
 def define_row(bug: str, activity: str, settings: str = "") -> Row:

@@ -48,7 +48,8 @@ def _run_git(*arguments: str) -> str:
 def find_tests(changed: Path) -> set[Path]:
     """Return the test files to run after a change of this file."""
     if changed.is_relative_to(TESTS / "support"):
-        return _find_users(Path(changed.parts[2]).stem)
+        # A folder inside a package of helpers is used as a whole.
+        return _find_users(Path(changed.parts[:4][-1]).stem)
     if changed.is_relative_to(TESTS):
         if changed.name == "conftest.py":
             return set(changed.parent.rglob("test_*.py"))
@@ -96,9 +97,10 @@ def _find_users(helper: str) -> set[Path]:
     tests = set()
     while helpers:
         name = re.escape(helpers.pop())
-        # For example `from support.paxos import`, `from support import ROOT, paxos`, `SUPPORT / "paxos.py"`
+        # For example `from support.toys.paxos import`, `from support.toys import gossip, paxos`,
+        # `SUPPORT / "toys" / "paxos.py"`, `f"{SUPPORT}/toys/paxos.py"`
         # or `with_name("paxos.py")`.
-        mention = re.compile(rf"support(\.| import .*)\b{name}\b|SUPPORT / .{name}\b|with_name\(.{name}\b")
+        mention = re.compile(rf"(support|SUPPORT)\b.*\b{name}\b|with_name\(.{name}\b|^(from|import) {name}\b", re.M)
         for path in [path for path, text in unused.items() if mention.search(text)]:
             del unused[path]
             if path.is_relative_to(TESTS / "support"):

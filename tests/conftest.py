@@ -26,9 +26,9 @@ from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.environments.local.environment import LocalEnvironment
-from support import hangs, tiers
-from support.namespace_session import Namespaced
-from support.waiting import only_builder
+from support.plugins import hangs, tiers
+from support.plugins.namespace_session import Namespaced
+from support.processes.waiting import only_builder
 
 _unavailable = {"docker": cache(DockerEnvironment.why_unavailable), "local": cache(LocalEnvironment.why_unavailable)}
 _namespaced = pytest.StashKey[Namespaced]()

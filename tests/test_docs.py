@@ -35,10 +35,10 @@ from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft_impl.storage import records
 from support import ROOT
-from support.ports import reserve_port
-from support.preloaded import run_forked
-from support.real_runs import assert_correct_under_faults
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
+from support.processes.ports import reserve_port
+from support.processes.preloaded import run_forked
+from support.runs.real_runs import assert_correct_under_faults
 
 BESIDE_THE_CODE = [ROOT / name / "README.md" for name in ("checkers", "raft_impl", "examples", "examples/raft_traces")]
 DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")), *BESIDE_THE_CODE]

@@ -46,7 +46,7 @@ elsewhere = pytest.mark.parametrize("platform", ["darwin", "win32"])
 @pytest.fixture
 def python(platform, tmp_path):
     """A function that runs Python as on that platform."""
-    site = SUPPORT / "other_platforms"
+    site = SUPPORT / "processes" / "other_platforms"
     environment = {**os.environ, "PYTHONPATH": str(site), "IMITATED_PLATFORM": platform}
     environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     (tmp_path / "stale.csv").write_text(STALE_READ)

@@ -142,7 +142,7 @@ def test_the_installed_wheel_works(scripts, tmp_path):
         return run(scripts / "splitbrain", *arguments, cwd=tmp_path, code=code)
 
     run(scripts / "python", "-c", IMPORT_EVERYTHING, cwd=tmp_path)
-    run(scripts / "python", ROOT / "tests" / "support" / "decoding_race.py", cwd=tmp_path)
+    run(scripts / "python", ROOT / "tests" / "support" / "processes" / "decoding_race.py", cwd=tmp_path)
     exercise_check(splitbrain, tmp_path)
     exercise_shrink(splitbrain, tmp_path, exercise_gate(splitbrain, tmp_path))
     exercise_prune(splitbrain, tmp_path)

@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness.environments.docker.base_image import ensure_base_image
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from support import ROOT
-from support.leftovers import on_engine
+from support.machines.leftovers import on_engine
 
 if TYPE_CHECKING:
     from docker import DockerClient

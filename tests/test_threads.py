@@ -26,7 +26,7 @@ def assert_succeeds(*arguments):
 
 
 def test_a_type_can_be_decoded_while_another_thread_first_decodes_it():
-    assert_succeeds(SUPPORT / "decoding_race.py")
+    assert_succeeds(SUPPORT / "processes" / "decoding_race.py")
 
 
 @pytest.mark.slow

@@ -13,8 +13,9 @@ import pytest
 from ruamel.yaml import YAML
 
 from splitbrain.harness.environments.local import namespaces
-from support import ROOT, failure_record, tiers
-from support.preloaded import run_forked
+from support import ROOT
+from support.plugins import failure_record, tiers
+from support.processes.preloaded import run_forked
 
 CHANGED_TESTS = ROOT / "scripts" / "changed_tests.py"
 
@@ -277,8 +278,8 @@ def find_tests(changed):
         ("harness/explore/sweep.py", "harness/explore/test_point_runs.py"),
         ("harness/report/bug/document.py", "harness/report/test_bug.py"),
         ("harness/environments/ssh/login.py", "conformance/test_ssh_runs.py"),
-        ("tests/support/crashing_store.py", "harness/evidence/test_retries.py"),
-        ("tests/support/paxos_server.py", "harness/nemesis/faults/test_nodes.py"),
+        ("tests/support/toys/crashing_store.py", "harness/evidence/test_retries.py"),
+        ("tests/support/toys/paxos_server.py", "harness/nemesis/faults/test_nodes.py"),
         ("tests/harness/compose/projects/store.py", "harness/compose/test_shapes.py"),
         ("tests/harness/test_cli.py", "harness/test_cli.py"),
         ("docs/explore.md", "test_docs.py"),

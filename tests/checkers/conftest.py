@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers.kernels.loader import find_uncompiled
-from support.kernel_forms import uncompiled
+from support.oracles.kernel_forms import uncompiled
 
 
 @pytest.fixture(scope="session")

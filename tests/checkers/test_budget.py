@@ -15,7 +15,7 @@ from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.indeterminate import unfinished
 from splitbrain.checkers.linearizability.search.cache import clear_cache
 from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 
 class Clock:

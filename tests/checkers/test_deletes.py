@@ -11,8 +11,9 @@ from splitbrain.checkers.damaged_values import mark_damaged
 from splitbrain.checkers.further_violations import find_all_violations
 from splitbrain.checkers.history import History
 from splitbrain.checkers.linearizability.indeterminate import unfinished
-from support import check_command, fuzz_deletes
-from support.turns import turns, write_turns
+from support.oracles import fuzz_deletes
+from support.processes import check_command
+from support.samples.turns import turns, write_turns
 
 REGISTERS = ["register", "cas-register", "versioned-register", "revision-register"]
 DESCRIPTION = "the value 1 has 4096 of its 4097 bytes"

@@ -13,7 +13,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness import cli
 from splitbrain.harness.workloads.counter import Counter
 from splitbrain.harness.workloads.streams import parse_reply, parse_revision
-from support.checker_oracle import is_linearizable, object_history
+from support.oracles.checker_oracle import is_linearizable, object_history
 
 
 def format_edn(value):

@@ -15,13 +15,20 @@ from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.resources import RUN_LABEL
 from splitbrain.harness.environments.local.environment import LocalEnvironment
-from support.environment_setup import EVERYWHERE, GROUNDS, NODES, Ground, PublishedGround
-from support.failpoint_store import SERVER
-from support.leftovers import on_engine
-from support.scenario_cluster import Stage
-from support.ssh_setup import SshGround
-from support.sshd import Machine, container_machines, have_rules, hosts_option, namespace_machines, no_namespaces
-from support.waiting import eventually
+from support.machines.environment_setup import EVERYWHERE, GROUNDS, NODES, Ground, PublishedGround
+from support.machines.leftovers import on_engine
+from support.machines.scenario_cluster import Stage
+from support.machines.ssh_setup import SshGround
+from support.machines.sshd import (
+    Machine,
+    container_machines,
+    have_rules,
+    hosts_option,
+    namespace_machines,
+    no_namespaces,
+)
+from support.processes.waiting import eventually
+from support.toys.failpoint_store import SERVER
 
 Scenario = Callable[[Stage], Awaitable[None]]
 Machines = Mapping[Node, Machine]

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.environments.base import Grudge
-from support.environment_setup import NODES, REAL, RealGround
-from support.gossip import Gossip, heard_by
-from support.scenario_cluster import Stage, isolated
+from support.machines.environment_setup import NODES, REAL, RealGround
+from support.machines.scenario_cluster import Stage, isolated
+from support.toys.gossip import Gossip, heard_by
 
 
 @pytest.mark.parametrize("ground", REAL, indirect=True)

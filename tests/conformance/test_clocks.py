@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from splitbrain.harness.environments.base import ClockSetting, Node
-from support.environment_setup import EVERYWHERE, NODES
-from support.scenario_cluster import Stage
+from support.machines.environment_setup import EVERYWHERE, NODES
+from support.machines.scenario_cluster import Stage
 
 Play = Callable[[Callable[[Stage], Awaitable[None]]], None]
 

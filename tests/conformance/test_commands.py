@@ -13,9 +13,9 @@ from splitbrain.harness.agent.processes.exec_supervisor import MAX_OUTPUT_BYTES
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import NodeLocation
-from support.environment_setup import REAL, RealGround, run_on_cluster
-from support.gossip import Gossip
-from support.waiting import eventually
+from support.machines.environment_setup import REAL, RealGround, run_on_cluster
+from support.processes.waiting import eventually
+from support.toys.gossip import Gossip
 
 pytestmark = pytest.mark.parametrize("ground", REAL, indirect=True)
 

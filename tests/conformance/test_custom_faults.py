@@ -12,12 +12,12 @@ from contextlib import contextmanager
 import pytest
 
 from support import SUPPORT
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("own_home")]
 
-ADAPTER = f"{SUPPORT / 'failpoint_store.py'}:FailpointStore"
-BROKEN = f"{SUPPORT / 'failpoint_store.py'}:BrokenFaults"
+ADAPTER = f"{SUPPORT / 'toys' / 'failpoint_store.py'}:FailpointStore"
+BROKEN = f"{SUPPORT / 'toys' / 'failpoint_store.py'}:BrokenFaults"
 LOCAL = ("--env", "local", "--nodes", "3")
 DEADLINE_S = 180
 

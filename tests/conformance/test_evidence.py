@@ -10,8 +10,8 @@ from splitbrain.harness.agent.measurements import CpuQuota, DiskCounts, MemoryUs
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, Pair
 from splitbrain.harness.errors import EnvironmentFailure
-from support.environment_setup import EVERYWHERE, NODES
-from support.scenario_cluster import Stage, isolated
+from support.machines.environment_setup import EVERYWHERE, NODES
+from support.machines.scenario_cluster import Stage, isolated
 
 pytestmark = pytest.mark.parametrize("ground", EVERYWHERE, indirect=True)
 

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from splitbrain.harness.environments.local import namespaces
-from support import stoppable_harness
-from support.leftovers import on_engine, processes_naming, things_labelled
-from support.waiting import eventually
+from support.machines import stoppable_harness
+from support.machines.leftovers import on_engine, processes_naming, things_labelled
+from support.processes.waiting import eventually
 
 if TYPE_CHECKING:
     from docker import DockerClient

@@ -10,9 +10,9 @@ import pytest
 
 from splitbrain.harness.agent.measurements import ClockShift, DiskLayerState
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment
-from support.environment_setup import REAL, RealGround, run_on_cluster
-from support.gossip import Gossip
-from support.layers import require_layers
+from support.machines.environment_setup import REAL, RealGround, run_on_cluster
+from support.plugins.layers import require_layers
+from support.toys.gossip import Gossip
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("ground", REAL, indirect=True)]
 

@@ -12,8 +12,8 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 from splitbrain.harness.systems.builtin.raft import Raft
-from support.environment_setup import EVERYWHERE, NODES, SSH_CONTAINERS, Ground
-from support.scenario_cluster import STATUS, Fields, Stage, ask
+from support.machines.environment_setup import EVERYWHERE, NODES, SSH_CONTAINERS, Ground
+from support.machines.scenario_cluster import STATUS, Fields, Stage, ask
 
 pytestmark = pytest.mark.parametrize("ground", [*EVERYWHERE, SSH_CONTAINERS], indirect=True)
 

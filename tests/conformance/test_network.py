@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 
 from splitbrain.harness.environments.base import Grudge, Node
 from splitbrain.harness.nodes.runtime import CallFailed
-from support.environment_setup import NODES
-from support.scenario_cluster import READ, Stage, isolated
+from support.machines.environment_setup import NODES
+from support.machines.scenario_cluster import READ, Stage, isolated
 
 Play = Callable[[Callable[[Stage], Awaitable[None]]], None]
 

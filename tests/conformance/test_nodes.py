@@ -17,15 +17,15 @@ from splitbrain.harness.environments.docker.attach import LABEL
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from support import SUPPORT
-from support.failpoint_store import SERVER
-from support.layers import require_layers
-from support.leftovers import on_engine
-from support.local_commands import run_command
-from support.waiting import eventually
+from support.machines.leftovers import on_engine
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command
+from support.processes.waiting import eventually
+from support.toys.failpoint_store import SERVER
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("own_home")]
 
-PAXOS, STORE = SUPPORT / "paxos.py", SUPPORT / "failpoint_store.py"
+PAXOS, STORE = SUPPORT / "toys" / "paxos.py", SUPPORT / "toys" / "failpoint_store.py"
 DEADLINE_S = 120
 SYSTEMCTL = """#!/bin/sh
 # A systemd with one unit, and `Restart=always`.

@@ -2,7 +2,7 @@
 
 import json
 
-from support.local_commands import run_test
+from support.processes.local_commands import run_test
 
 STEPS = [
     "wait up to 30s for an update",

@@ -5,9 +5,9 @@ import json
 import pytest
 
 from support import SUPPORT
-from support.local_commands import run_command
+from support.processes.local_commands import run_command
 
-ADAPTER = f"{SUPPORT / 'failpoint_store.py'}:FailpointStore"
+ADAPTER = f"{SUPPORT / 'toys' / 'failpoint_store.py'}:FailpointStore"
 KEYS = 200
 
 

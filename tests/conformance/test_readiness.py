@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.systems.base import NodeStatus, System
-from support.environment_setup import REAL, RealGround, run_on_cluster
+from support.machines.environment_setup import REAL, RealGround, run_on_cluster
 
 pytestmark = pytest.mark.parametrize("ground", REAL, indirect=True)
 

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from splitbrain.harness.environments.base import Environment
-from support.environment_setup import REAL, RealGround, run_on_cluster
-from support.scenario_cluster import Stage
-from support.versioned_server import WithRoles
+from support.machines.environment_setup import REAL, RealGround, run_on_cluster
+from support.machines.scenario_cluster import Stage
+from support.toys.versioned_server import WithRoles
 
 pytestmark = pytest.mark.parametrize("ground", REAL, indirect=True)
 

@@ -20,11 +20,10 @@ from random import Random
 import pytest
 
 from splitbrain.harness.environments.base import Node
-from support.environment_setup import NODES
-from support.kill_sweep import LATEST_S, on_machines
-from support.machine_state import difference, look
-from support.real_runs import assert_correct_under_faults
-from support.sshd import (
+from support.machines.environment_setup import NODES
+from support.machines.kill_sweep import LATEST_S, on_machines
+from support.machines.machine_state import difference, look
+from support.machines.sshd import (
     Machine,
     cut_sessions,
     from_outside,
@@ -34,7 +33,8 @@ from support.sshd import (
     stop_server,
     unreachable,
 )
-from support.waiting import eventually
+from support.processes.waiting import eventually
+from support.runs.real_runs import assert_correct_under_faults
 
 pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.usefixtures("own_home")]
 

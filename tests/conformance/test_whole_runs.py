@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.environments.local import namespaces
-from support.leftovers import processes_naming, things_labelled
-from support.waiting import eventually
+from support.machines.leftovers import processes_naming, things_labelled
+from support.processes.waiting import eventually
 
 DEADLINE_S = 240.0
 POLL_S = 0.05

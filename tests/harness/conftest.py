@@ -12,8 +12,8 @@ from random import Random
 import pytest
 
 from splitbrain.harness.cli import call
-from support.campaigns import Rows, the_campaign
-from support.generator_schedule import Schedule, random_streams, simulate_generator
+from support.runs.campaigns import Rows, the_campaign
+from support.samples.generator_schedule import Schedule, random_streams, simulate_generator
 
 
 @pytest.fixture

@@ -25,8 +25,8 @@ from splitbrain.harness.nemesis.targets import TARGET_DESCRIPTIONS
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.version import VERSION
 from support import ROOT
-from support.sweeps import sweep
-from support.waiting import eventually
+from support.plugins.sweeps import sweep
+from support.processes.waiting import eventually
 
 SIM = ("run", "--env", "sim", "--time-limit", "2", "--nodes", "3", "--interval", "1", "--seed", "1")
 DEADLINE_S = 60.0

@@ -34,7 +34,7 @@ from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.row import Row
 from support import SUPPORT
 
-WORKER = SUPPORT / "hostile_worker.py"
+WORKER = SUPPORT / "processes" / "hostile_worker.py"
 EVERYTHING = os.environ.get("SPLITBRAIN_HOSTILE") == "all"
 FEW = 3
 

@@ -13,7 +13,7 @@ from splitbrain.raft_impl.ready import Ready
 from splitbrain.raft_impl.storage.memory import MemoryFiles
 from splitbrain.raft_impl.trace import TraceClock, TraceRecord
 from splitbrain.raft_impl.types import Entry, HardState, Message, Reply, Request
-from support.raft_servers import Servers, stopping
+from support.raft.raft_servers import Servers, stopping
 
 Envelope = tuple[str, str, Message]
 

@@ -16,7 +16,7 @@ from splitbrain.raft_impl.storage.files import DirectoryFiles
 from splitbrain.raft_impl.storage.memory import MemoryFiles
 from splitbrain.raft_impl.storage.wal import Wal
 from splitbrain.raft_impl.types import Entry, HardState
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 DEADLINE_S = 20
 

@@ -30,7 +30,7 @@ from splitbrain.raft_impl.types import (
     VoteReply,
     Write,
 )
-from support.bit_rot import flip_bit
+from support.raft.bit_rot import flip_bit
 
 NAMES = ("n1", "n2", "n3")
 FIRST = "wal-00000000.log"

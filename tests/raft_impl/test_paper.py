@@ -13,7 +13,7 @@ from splitbrain.raft_impl.types import (
     RequestVote,
     VoteReply,
 )
-from support.elected_cores import kinds, lead
+from support.raft.elected_cores import kinds, lead
 
 REQUESTS_OF_TERM_3 = [
     AppendEntries(3, 0, 0, (), 0),

@@ -13,7 +13,7 @@ from splitbrain.raft_impl.client import OperationFailedError, OperationUnknownEr
 from splitbrain.raft_impl.node import Node, NodeConfig
 from splitbrain.raft_impl.server import DiskFailedError, EventLog, Server, ServerConfig
 from splitbrain.raft_impl.storage.memory import MemoryFiles
-from support.raft_servers import DEADLINE_S, read, write
+from support.raft.raft_servers import DEADLINE_S, read, write
 
 
 def test_a_failing_disk_ends_the_server(tmp_path):

@@ -12,8 +12,8 @@ import pytest
 from splitbrain.raft_impl.__main__ import main
 from splitbrain.raft_impl.client import OperationFailedError
 from splitbrain.raft_impl.codec import frame
-from support.raft_servers import DEADLINE_S, leader_of, read, write
-from support.waiting import eventually
+from support.processes.waiting import eventually
+from support.raft.raft_servers import DEADLINE_S, leader_of, read, write
 
 HOUR_NS = 3600 * 10**9
 

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.raft.check import check_invariants
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 ACTIONS = {"deliver": 560, "tick": 160, "request": 60, "sync": 200, "crash": 3, "start": 8, "cut": 3, "heal": 4}
 OPERATOR = {"change": 3, "transfer": 2}

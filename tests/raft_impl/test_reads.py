@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.raft_impl.types import AppendReply, HeartbeatReply, RequestVote
-from support.elected_cores import kinds, lead
+from support.raft.elected_cores import kinds, lead
 
 
 class TestReadIndex:

@@ -14,7 +14,7 @@ from splitbrain.raft_impl.storage.memory import PAGE_BYTES, MemoryFiles
 from splitbrain.raft_impl.storage.records import CorruptLogError
 from splitbrain.raft_impl.storage.wal import Wal
 from splitbrain.raft_impl.types import Configuration, Entry, HardState, Snapshot, State
-from support.bit_rot import flip_bit
+from support.raft.bit_rot import flip_bit
 
 FIRST = "wal-00000000.log"
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from splitbrain.checkers import Operation, check
-from support import check_command
+from support.processes import check_command
 
 
 def in_turn(*rows):

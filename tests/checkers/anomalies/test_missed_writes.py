@@ -10,7 +10,7 @@ from splitbrain.checkers import Budget, Operation, check, models
 from splitbrain.checkers.anomalies.signature import find_violated_rule
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.further_violations import find_all_violations
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 KEYS, END_MS, CUT_MS, HEAL_MS, RESTART_MS = 4, 5000, 500, 2000, 4200
 FAULT_TIMES = [CUT_MS, HEAL_MS, RESTART_MS, END_MS]

@@ -2,7 +2,7 @@ import shlex
 
 import pytest
 
-from support.check_command import run
+from support.processes.check_command import run
 
 
 @pytest.fixture(params=[50_000, 0], ids=["short", "in columns"])

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers import HistoryError, Verdict, check, formats
-from support.check_command import run
+from support.processes.check_command import run
 
 EVENTS: list[dict[str, object]] = [
     {"type": "invoke", "f": "write", "value": 1, "process": 0, "time": 1, "index": 0},

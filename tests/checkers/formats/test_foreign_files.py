@@ -11,7 +11,7 @@ import pytest
 from splitbrain.checkers import History, Operation, check, formats, models
 from splitbrain.checkers.history.timestamps import parse_timestamp
 from splitbrain.checkers.inference.initial import candidate_initial_values
-from support.checker_oracle import is_linearizable, register_history
+from support.oracles.checker_oracle import is_linearizable, register_history
 
 Expect = Callable[..., None]
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import Event, History, HistoryError, Operation, Verdict, check, formats
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.history.operation import NEMESIS
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 VALID, INVALID = Verdict.VALID, Verdict.INVALID
 STAMPED = {

@@ -13,7 +13,7 @@ from splitbrain.checkers import Operation, check
 from splitbrain.checkers.kernels import loader
 from splitbrain.checkers.kernels.loader import SOURCES, source_path
 from support import ROOT
-from support.fuzz_kernels import compare
+from support.oracles.fuzz_kernels import compare
 
 REPORT = """
 from splitbrain import Operation, check

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from support import check_command
+from support.processes import check_command
 
 VALID, INVALID, ASKS = 0, 1, 254
 

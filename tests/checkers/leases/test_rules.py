@@ -12,7 +12,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.clocks import WrongClock
 from splitbrain.checkers.history.history import attach_wrong_clocks
 from splitbrain.checkers.models.anomaly_names import AnomalyName
-from support import lease_oracle
+from support.oracles import lease_oracle
 
 LEASE = 100
 each_model = pytest.mark.parametrize("model", lease_oracle.MODELS)

@@ -11,7 +11,7 @@ from splitbrain.checkers import History, Operation, check, models
 from splitbrain.checkers.linearizability import batch
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
-from support.checker_oracle import keyed_text_history
+from support.oracles.checker_oracle import keyed_text_history
 
 pytestmark = pytest.mark.usefixtures("compiled_kernels")
 

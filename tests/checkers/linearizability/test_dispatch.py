@@ -17,9 +17,9 @@ from splitbrain.checkers.linearizability.register.zones import build_columns, ch
 from splitbrain.checkers.linearizability.search.driver import FrontierSearch
 from splitbrain.checkers.linearizability.search.table import StateTable
 from splitbrain.checkers.linearizability.witness import replay
-from support.checker_oracle import by_subsets, register_history, text_history, versioned_history
-from support.fuzz import OBJECTS, judged, wrong
-from support.sweeps import sweep
+from support.oracles.checker_oracle import by_subsets, register_history, text_history, versioned_history
+from support.oracles.fuzz import OBJECTS, judged, wrong
+from support.plugins.sweeps import sweep
 
 RANDOMS = st.randoms(use_true_random=False)
 

@@ -12,7 +12,7 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
 from splitbrain.checkers.linearizability.witness import replay
-from support.checker_oracle import by_permutations, by_subsets, register_history
+from support.oracles.checker_oracle import by_permutations, by_subsets, register_history
 
 SIZES = st.integers(1, 6)
 RANDOMS = st.randoms(use_true_random=False)

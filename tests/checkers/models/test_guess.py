@@ -9,7 +9,7 @@ from splitbrain.checkers import Event, History, ModelError, Operation, models
 from splitbrain.checkers.formats.edn.atoms import Float, Number
 from splitbrain.checkers.history.operation import EventType
 from splitbrain.checkers.history.values import Word
-from support.check_command import run
+from support.processes.check_command import run
 
 Step = tuple[str, object, object] | tuple[str, object, object, str]
 

@@ -15,7 +15,7 @@ from splitbrain.checkers.linearizability.counterexample.minimize import group_by
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
 from splitbrain.checkers.linearizability.witness import replay
-from support.checker_oracle import by_subsets
+from support.oracles.checker_oracle import by_subsets
 
 NAMES = ["register", "cas-register", "kv", "kv-unsplit", "multi-register", "set", "queue", "stack", "counter"]
 ROUNDS = 400

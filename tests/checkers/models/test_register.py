@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import History, Operation, Verdict, check, check_versions, models
-from support.check_command import run
-from support.checker_oracle import is_linearizable
-from support.sweeps import sweep
+from support.oracles.checker_oracle import is_linearizable
+from support.plugins.sweeps import sweep
+from support.processes.check_command import run
 
 MODEL = models.revision_register()
 

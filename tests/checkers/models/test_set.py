@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers import History, ModelError, Operation, Verdict, check, models
 from splitbrain.checkers.linearizability.witness import replay
-from support.checker_oracle import is_linearizable
+from support.oracles.checker_oracle import is_linearizable
 
 
 def unique_elements(random):

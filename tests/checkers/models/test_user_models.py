@@ -14,8 +14,8 @@ import pytest
 from splitbrain import Projections
 from splitbrain.checkers import ILLEGAL, Budget, Model, ModelError, Operation, Verdict, check, models
 from splitbrain.checkers.models.model import RENAMED
-from support.fuzz_models import mistake_of
-from support.sweeps import sweep
+from support.oracles.fuzz_models import mistake_of
+from support.plugins.sweeps import sweep
 
 ENGINES = ("auto", "search", "reference")
 

@@ -8,8 +8,8 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.final_read import EMPTY, READ, FinalRead, check_with_final_read
-from support.checker_oracle import is_linearizable
-from support.reference_services import SERVICES, plain, service_history
+from support.oracles.checker_oracle import is_linearizable
+from support.oracles.reference_services import SERVICES, plain, service_history
 
 ROUNDS = 300
 """10^5 and more were compared when this was written: set it so to repeat that."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.fuzz_promises import CASES, outcomes
+from support.oracles.fuzz_promises import CASES, outcomes
 
 
 @pytest.mark.integration

@@ -3,8 +3,8 @@
 import pytest
 
 from splitbrain.checkers import ModelError, check, models
-from support import check_command
-from support.turns import turns
+from support.processes import check_command
+from support.samples.turns import turns
 
 ADD = (0, "add", 1, 1)
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from support import check_command
-from support.turns import write_turns
+from support.processes import check_command
+from support.samples.turns import write_turns
 
 ENQUEUED = [(0, "enqueue", 4, 4), (0, "enqueue", 5, 5)]
 BROADCAST = [(0, "broadcast", 7, 7), (1, "broadcast", 8, 8)]

@@ -3,8 +3,8 @@
 import pytest
 
 from splitbrain.checkers import ModelError, check, formats
-from support import check_command
-from support.turns import turns, write_turns
+from support.processes import check_command
+from support.samples.turns import turns, write_turns
 
 
 def send(process, value, offset, *kind, key="k"):

@@ -4,7 +4,7 @@ import pytest
 
 from splitbrain import assert_linearizable
 from splitbrain.checkers import ModelError, check, models
-from support.turns import turns
+from support.samples.turns import turns
 
 ONE, TWO = (0, "enqueue", 1, None), (0, "enqueue", 2, None)
 EMPTY, UNANSWERED = (1, "dequeue", None, None), (2, "dequeue", None, None, "info")

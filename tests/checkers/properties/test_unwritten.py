@@ -5,8 +5,8 @@ import pytest
 from splitbrain.checkers import Budget, History, check, models
 from splitbrain.checkers.final_read import READ, check_eventually, check_with_final_read
 from splitbrain.checkers.properties.unwritten import MAX_LISTED_TOTALS
-from support import check_command
-from support.turns import turns, write_turns
+from support.processes import check_command
+from support.samples.turns import turns, write_turns
 
 MODELS = {
     "register": ("write", lambda values: values[-1] if values else None),

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from splitbrain import ModelError, Operation, check, models
 from splitbrain.checkers import formats
 from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
-from support import watch_oracle
+from support.oracles import watch_oracle
 
 
 def op(f, value, result, status="ok", **fields):

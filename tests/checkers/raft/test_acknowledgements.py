@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from support.traced_cluster import Cluster, broken, led_cluster
+from support.raft.traced_cluster import Cluster, broken, led_cluster
 
 ACKS = ["Truthful Acknowledgements"]
 

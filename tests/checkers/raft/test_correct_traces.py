@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers.raft.check import check_invariants
 from splitbrain.checkers.result import Verdict
-from support.traced_cluster import NODES, broken, led_cluster
+from support.raft.traced_cluster import NODES, broken, led_cluster
 
 
 @pytest.fixture

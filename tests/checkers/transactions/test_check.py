@@ -15,8 +15,8 @@ from splitbrain.checkers.transactions.dependencies import Transactions
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.levels import parse_level
 from support import ROOT
-from support.isolation_oracle import compare, compare_on_request, random_history, recorded, replay
-from support.transaction_notation import history
+from support.oracles.isolation_oracle import compare, compare_on_request, random_history, recorded, replay
+from support.samples.transaction_notation import history
 
 DOCS = ROOT / "docs"
 GUIDE = (DOCS / "transactions.md").read_text()

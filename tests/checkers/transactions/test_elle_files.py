@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, Verdict, check, formats, models
 from splitbrain.checkers.transactions.levels import LEVELS
 from splitbrain.harness.cli import call
-from support.check_command import run
-from support.isolation_oracle import lagging_history, random_history, recorded
-from support.transaction_notation import history
+from support.oracles.isolation_oracle import lagging_history, random_history, recorded
+from support.processes.check_command import run
+from support.samples.transaction_notation import history
 
 FORMS = ("edn", "jsonl", "json")
 WRITE_SKEW = history("r x []; append y 1", "r y []; append x 2")

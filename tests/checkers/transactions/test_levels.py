@@ -9,8 +9,8 @@ from splitbrain.checkers.transactions.dependencies import Transactions
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.levels import MONOTONIC_ATOMIC_VIEW, ON_REQUEST, READ_ATOMIC
 from splitbrain.checkers.transactions.visibility import AtomicVisibility
-from support.isolation_oracle import confirm
-from support.transaction_notation import history
+from support.oracles.isolation_oracle import confirm
+from support.samples.transaction_notation import history
 
 STALE = history("append x 1", "then r x []")
 WRITE_SKEW = history("r x []; append y 1", "r y []; append x 2")

@@ -13,8 +13,8 @@ from splitbrain.checkers.history.columnar import columns
 from splitbrain.checkers.history.columnar.lazy_tables import LazyJsonTable
 from splitbrain.checkers.transactions import dependencies
 from splitbrain.checkers.transactions.check import check_isolation
-from support.isolation_oracle import compare, recorded
-from support.kernel_forms import uncompiled
+from support.oracles.isolation_oracle import compare, recorded
+from support.oracles.kernel_forms import uncompiled
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("compiled_kernels")]
 

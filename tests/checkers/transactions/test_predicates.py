@@ -11,7 +11,7 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.lost_writes import find_lost_writes
 from splitbrain.checkers.transactions import predicates
 from splitbrain.harness.workloads.transactions import Predicate
-from support.transaction_notation import history
+from support.samples.transaction_notation import history
 
 LEVELS = ("strict-serializable", "serializable", "snapshot-isolation", "repeatable-read", "read-committed")
 SKEW = ("select x []; insert x 1", "select x []; insert x 2")

@@ -18,7 +18,7 @@ import pytest
 from splitbrain.harness.agent import deadline as deadlines
 from splitbrain.harness.agent import heartbeat
 from splitbrain.harness.agent.deadline import Deadline, ignore_load, run_patiently, wait_for_data, watch_process
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 SPIN = "while :; do :; done"
 

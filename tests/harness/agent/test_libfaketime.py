@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness.agent import libfaketime
 from splitbrain.harness.agent.measurements import ClockShift
 from splitbrain.harness.agent.processes.pid_file import Process
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 DEADLINE_S = 10.0
 HOUR_NS = 3600 * 10**9

@@ -25,7 +25,7 @@ from splitbrain.harness.agent.network.probes import Probe
 from splitbrain.harness.agent.network.rules import drop_rules
 from splitbrain.harness.agent.processes.pid_file import Process
 from splitbrain.harness.agent.processes.procfs import read_process_state
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 DEADLINE_S = 20.0
 

@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness.agent.logs import add_logged_output
 from splitbrain.harness.agent.panics import add_output
 from splitbrain.harness.agent.processes.tree import NodeTree, decode_exit_status
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 REPORTS = {path.stem: path.read_text() for path in Path(__file__).with_name("reports").glob("*.txt")}
 REPORTS["python"] = 'Traceback (most recent call last):\n  File "kv.py", line 7, in handle\n    f()\nKeyError: 7\n'

@@ -17,7 +17,7 @@ import pytest
 from splitbrain.harness.campaign import archive, runner
 from splitbrain.harness.campaign.warnings import WarningGroup
 from splitbrain.harness.errors import EnvironmentFailure
-from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
+from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 
 pytestmark = pytest.mark.integration
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from support.campaigns import SHORT, summary, the_campaign
+from support.runs.campaigns import SHORT, summary, the_campaign
 
 pytestmark = pytest.mark.integration
 

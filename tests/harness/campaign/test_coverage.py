@@ -16,7 +16,7 @@ from splitbrain.harness.stored_runs.catalogue import open_catalogue
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import MAX_ROW_POINTS, Row
 from splitbrain.harness.stored_runs.verification import read_run_row
-from support.campaigns import Rows
+from support.runs.campaigns import Rows
 
 RENAME, SYNC = "after rename <b>.tmp -> wal (sync)", "before sync log.# (write)"
 

@@ -10,7 +10,7 @@ from splitbrain.harness.campaign import estimate
 from splitbrain.harness.campaign.create import create_campaign
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.stored_runs.catalogue import open_catalogue
-from support.campaigns import Rows, save_rows
+from support.runs.campaigns import Rows, save_rows
 
 
 @pytest.fixture

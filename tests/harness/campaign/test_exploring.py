@@ -14,7 +14,7 @@ from splitbrain.harness.checks.exercised import PointRow, list_coverage_gaps
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
-from support.campaigns import Rows, save_rows
+from support.runs.campaigns import Rows, save_rows
 
 EXPLORING = Cell(env="sim", nodes=3, nemesis="explore")
 

@@ -26,7 +26,7 @@ from splitbrain.harness.run.files import violation_marker
 from splitbrain.harness.run.files.violation_marker import CheckState
 from splitbrain.harness.stored_runs.catalogue import open_catalogue
 from splitbrain.harness.stored_runs.files import load_assignment, load_row
-from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
+from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 
 DEADLINE_S = 120.0
 PLAN = """

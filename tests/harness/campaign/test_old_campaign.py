@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from support.campaigns import STALE, summary
+from support.runs.campaigns import STALE, summary
 
 RECORDED = Path(__file__).with_name("old_campaign.tar.gz")
 """Two shards of one campaign, each with three valid runs and one that is invalid, and a baseline that accepts that."""

@@ -16,7 +16,7 @@ from ruamel.yaml import YAML
 
 from splitbrain.harness.campaign.plan.load import load_plan
 from support import ROOT
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 READY = ROOT / "ready"
 WORKFLOWS = [ROOT / ".github" / "workflows" / name for name in ("pull-request.yml", "night.yml")]

@@ -39,10 +39,10 @@ from splitbrain.harness.stored_runs.jobs import Cell, parse_run_command
 from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.stored_runs.verification import build_row, read_record
 from support import SUPPORT
-from support.campaigns import STALE
-from support.gateway_runs import ADAPTER
-from support.layers import require_layers
-from support.local_commands import run_command
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command
+from support.runs.campaigns import STALE
+from support.runs.gateway_runs import ADAPTER
 
 CELLS = [
     Cell(env="local", system="etcd", nodes=3, nemesis="explore"),
@@ -320,7 +320,7 @@ def test_the_dry_run_tells_what_will_happen(machine, wall_s, is_shortened, misse
 @pytest.mark.slow
 def test_a_campaign_of_a_few_seconds_finds_the_action_that_loses_data(tmp_path):
     require_layers("disk")
-    system = ("--system", SUPPORT / "maintained_store.py", "--tuning", "bug=forget")
+    system = ("--system", SUPPORT / "defects" / "maintained_store.py", "--tuning", "bug=forget")
     options = "--env local --nodes 1 --nemesis explore,-schedule,-bounce,-upgrade,-shutdown --recovery-timeout 3"
     done = run_command(tmp_path, "campaign", *system, *options.split(), "--seeds", "2..100", "--wall", 3, "--json")
     assert done.returncode == 1, done.stdout + done.stderr

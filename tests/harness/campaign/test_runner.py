@@ -15,8 +15,8 @@ import pytest
 
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.stored_runs.files import load_row
-from support.campaigns import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, started, summary, the_campaign
-from support.waiting import eventually
+from support.processes.waiting import eventually
+from support.runs.campaigns import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, started, summary, the_campaign
 
 DEADLINE_S = 120.0
 

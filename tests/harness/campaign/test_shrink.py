@@ -13,7 +13,7 @@ from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.artefact import read_artefact
-from support.campaigns import the_campaign
+from support.runs.campaigns import the_campaign
 
 FAILING = (
     "--mutant",

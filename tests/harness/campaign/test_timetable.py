@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from splitbrain.harness.campaign.rotation import FirstJob
 from splitbrain.harness.campaign.timetable import MIN_TIME_LIMIT_S, Timetable
 from splitbrain.harness.stored_runs.jobs import Cell, Job, Turn
-from support.campaigns import Rows
+from support.runs.campaigns import Rows
 
 CELL = Cell(env="local", nodes=3, nemesis="explore")
 

@@ -15,7 +15,7 @@ import pytest
 from ruamel.yaml import YAML
 
 from support import ROOT
-from support.campaigns import BROKEN, SEEN_BROKEN, the_campaign
+from support.runs.campaigns import BROKEN, SEEN_BROKEN, the_campaign
 
 ACTION = YAML(typ="safe").load(ROOT / "action.yml")
 GITLAB = YAML(typ="safe").load(ROOT / "ready/gitlab-ci.yml")

@@ -13,7 +13,7 @@ from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems.checks import Check, find_ignored_checks, list_checks
-from support.quirky_system import call_json, run_json, write_adapter
+from support.toys.quirky_system import call_json, run_json, write_adapter
 
 
 class Calls(Check):

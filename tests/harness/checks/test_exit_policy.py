@@ -23,8 +23,8 @@ from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
-from support.observations import examined, judge_run
-from support.quirky_system import run_json, write_adapter
+from support.samples.observations import examined, judge_run
+from support.toys.quirky_system import run_json, write_adapter
 
 ADAPTER = ExitPolicy.from_system(System())
 

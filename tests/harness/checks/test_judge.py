@@ -25,7 +25,7 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.report.text import render, render_error_lines, verdict_line
 from splitbrain.harness.systems.base import Problem
-from support.observations import examined, judge_run
+from support.samples.observations import examined, judge_run
 
 
 def a_test(*nemesis):

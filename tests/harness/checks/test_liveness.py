@@ -14,7 +14,7 @@ from splitbrain.raft_impl import register
 from splitbrain.raft_impl.core import RaftCore
 from splitbrain.raft_impl.log import Log
 from splitbrain.raft_impl.node import Node
-from support.observations import examined, judge_run
+from support.samples.observations import examined, judge_run
 
 S = 10**9
 SHORT = {"seed": 1, "nodes": 3, "rate": 30, "time_limit": 4}

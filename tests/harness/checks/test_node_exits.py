@@ -12,7 +12,7 @@ from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.failures.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.testing.keywords import define_case
-from support.observations import examined, judge_run
+from support.samples.observations import examined, judge_run
 
 ABORTED = -6
 

@@ -24,7 +24,7 @@ from splitbrain.harness.run.rounds.retries import FailedPoints
 from splitbrain.harness.store import LOG_TIMES, RunDirectory, save
 from splitbrain.harness.stored_runs.verification import read_run_row
 from splitbrain.harness.systems.base import Problem
-from support.observations import examined, judge_run
+from support.samples.observations import examined, judge_run
 
 TEST = define(Options(env="sim", nemesis="kill", nodes=3, workload="register"), seed=1)
 FIRST, SECOND = "after sync log", "after rename snapshot"

@@ -14,7 +14,7 @@ from support import SUPPORT
 def test_a_scattered_heap_gives_the_same_digest(seed):
     options = {"nodes": 1, "concurrency": "30", "nemesis": "none", "rate": 50, "time_limit": 0.2, "revision": LATEST}
     plain, scattered = (
-        simulate(system=f"{SUPPORT}/forgetful_store.py:{name}", seed=seed, **options).results.digest
+        simulate(system=f"{SUPPORT}/defects/forgetful_store.py:{name}", seed=seed, **options).results.digest
         for name in ("Store", "ScattersItsHeap")
     )
     assert plain == scattered

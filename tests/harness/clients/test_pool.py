@@ -23,9 +23,9 @@ from splitbrain.harness.systems.builtin.etcd import Etcd
 from splitbrain.harness.systems.support import find_client_command
 from splitbrain.harness.workloads import WORKLOADS
 from support import ROOT
-from support.leftovers import pids_of
-from support.local_commands import run_command, run_test
-from support.waiting import eventually
+from support.machines.leftovers import pids_of
+from support.processes.local_commands import run_command, run_test
+from support.processes.waiting import eventually
 
 LOCATIONS = {name: NodeLocation(name, f"192.0.2.{number}", 7000, "/") for number, name in enumerate(("a", "b"), 1)}
 NODES = SimpleNamespace(nodes=tuple(LOCATIONS), location=LOCATIONS.get)
@@ -39,7 +39,7 @@ for line in sys.stdin:
         print(json.dumps({"id": id, "type": type, **fields}), flush=True)
     exec(request["args"][0])
 """
-LINE_CLIENT = [sys.executable, "-S", str(ROOT / "tests/support/line_client.py")]
+LINE_CLIENT = [sys.executable, "-S", str(ROOT / "tests/support/toys/line_client.py")]
 
 
 def with_pool(scenario, program=PUPPET, timeout_s=LONG_S, startup_s=LONG_S):
@@ -329,7 +329,7 @@ def test_faults_find_the_leader_that_the_client_reports(tmp_path):
 
 @pytest.mark.slow
 def test_a_client_that_stops_answering_is_no_failure_to_recover(tmp_path):
-    program = (ROOT / "tests/support/line_client.py").read_text()
+    program = (ROOT / "tests/support/toys/line_client.py").read_text()
     stuck = '    if (request["f"], request["args"]) == ("read", [0]):\n        signal.pause()\n    reply = {'
     (tmp_path / "client.py").write_text(program.replace("    reply = {", stuck))
     command = f"    client_command = {[sys.executable, 'client.py', str(tmp_path)]}\n"

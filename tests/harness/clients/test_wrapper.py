@@ -18,7 +18,7 @@ from splitbrain.harness.clients.threads import ClientLoop, ClientLoops, in_clien
 from splitbrain.harness.clients.wrapper import UserClient
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 LONG_S = 60.0
 """More than anything takes, also on a busy machine."""

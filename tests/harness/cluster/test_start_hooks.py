@@ -10,10 +10,10 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.systems.start_hook import has_start_hook
 from support import SUPPORT
-from support.bug_reports import export, fail, follow
-from support.local_commands import run_command
+from support.processes.local_commands import run_command
+from support.runs.bug_reports import export, fail, follow
 
-SEALED = f"{SUPPORT}/sealed_store.py"
+SEALED = f"{SUPPORT}/toys/sealed_store.py"
 simulated = pytest.mark.skipif(bool(support.why_unavailable()), reason="no simulator")
 
 
@@ -125,7 +125,7 @@ def test_the_script_cannot_tell_if_the_hook_needs_form(tmp_path):
 
 
 NEW_MEMBERS = """
-from support.relay_store import RelayStore
+from support.toys.relay_store import RelayStore
 
 class Kv(RelayStore):
     def after_start(self, node, nodes):

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.harness.campaign import directory
 from splitbrain.harness.errors import EnvironmentFailure
-from support.campaigns import SHORT, summary
+from support.runs.campaigns import SHORT, summary
 
 
 @pytest.mark.integration

@@ -13,7 +13,7 @@ from ruamel.yaml import YAML
 
 from splitbrain.harness.cli import call
 from support import ROOT
-from support.local_commands import run_command, run_test
+from support.processes.local_commands import run_command, run_test
 
 WORKFLOW = ".github/workflows/splitbrain-kv.yml"
 FILES = ["kv_adapter.py", "kv_placeholder.py", "kv_campaign.toml", WORKFLOW]

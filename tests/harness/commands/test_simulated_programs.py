@@ -30,7 +30,7 @@ from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import ROOT
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 pytestmark = pytest.mark.skipif(support.why_unavailable() is not None, reason="programs cannot be simulated here")
 

@@ -1,6 +1,6 @@
 import pytest
 
-from support.compose import list_leftovers, require_compose
+from support.machines.compose import list_leftovers, require_compose
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from support.compose import find_shell_image, run_for_results, write_project
+from support.machines.compose import find_shell_image, run_for_results, write_project
 
 pytestmark = [pytest.mark.docker, pytest.mark.leftovers, pytest.mark.usefixtures("nothing_is_left")]
 

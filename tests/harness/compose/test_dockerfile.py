@@ -10,7 +10,7 @@ from splitbrain.harness.compose.model.project import Project
 from splitbrain.harness.compose.running.dockerfile import replace_images
 from splitbrain.harness.compose.running.images import _BuildPlan
 from splitbrain.harness.gaps import derive_warnings
-from support.compose import require_compose, write_project
+from support.machines.compose import require_compose, write_project
 
 
 def replace(text):

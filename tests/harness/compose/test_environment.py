@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from support import ROOT
-from support.compose import (
+from support.machines.compose import (
     SPLITBRAIN,
     Team,
     build_example,
@@ -26,9 +26,9 @@ from support.compose import (
     run_for_results,
     write_project,
 )
-from support.leftovers import on_engine, pids_of
-from support.real_runs import assert_correct_under_faults
-from support.waiting import eventually
+from support.machines.leftovers import on_engine, pids_of
+from support.processes.waiting import eventually
+from support.runs.real_runs import assert_correct_under_faults
 
 pytestmark = [pytest.mark.docker, pytest.mark.leftovers, pytest.mark.usefixtures("nothing_is_left")]
 
@@ -230,7 +230,7 @@ def test_a_mistake_gets_one_line_that_names_it(tmp_path, node, helper, client, c
 def test_a_node_that_exits_is_restarted_as_its_policy_says(tmp_path, policy, verdict):
     every_other_start = "if [ -e /tried ]; then rm /tried; exec sleep 1d; fi; touch /tried; exit 1"
     node = {"image": find_shell_image(), "command": ["sh", "-c", every_other_start], "restart": policy, **HEALTHY}
-    client = [sys.executable, str(ROOT / "tests/support/line_client.py"), str(tmp_path)]
+    client = [sys.executable, str(ROOT / "tests/support/toys/line_client.py"), str(tmp_path)]
     write_project(tmp_path, {"kv": node}, {"nodes": ["kv"], "port": 1, "client": client})
     options = ("--nemesis", "kill", "--interval", 1, "--time-limit", 2)
     results = run_for_results(tmp_path, "--compose", "compose.yml", *options)
@@ -239,7 +239,11 @@ def test_a_node_that_exits_is_restarted_as_its_policy_says(tmp_path, policy, ver
 
 def test_a_client_in_a_service_that_hangs_is_killed(tmp_path):
     client = {"service": "tools", "command": ["python3", "/client.py", "/dev/shm", "hang"]}
-    tools = {"image": find_shell_image(), **SLEEPER, "volumes": [f"{ROOT}/tests/support/line_client.py:/client.py:ro"]}
+    tools = {
+        "image": find_shell_image(),
+        **SLEEPER,
+        "volumes": [f"{ROOT}/tests/support/toys/line_client.py:/client.py:ro"],
+    }
     services = {"kv": {"image": tools["image"], **SLEEPER, **HEALTHY}, "tools": tools}
     write_project(tmp_path, services, {"nodes": ["kv"], "port": 1, "client": client})
     results = run_for_results(
@@ -271,7 +275,7 @@ def write_etcd_project(directory):
             shutil.copy(path, directory / "root" / path.relative_to("/"))
     (directory / "Dockerfile").write_text("FROM scratch\nCOPY root /\n")
     (directory / ".dockerignore").write_text("store\nclient\n")
-    subprocess.run(["go", "build", "-o", directory / "client", ROOT / "tests/support/etcd_client.go"], check=True)
+    subprocess.run(["go", "build", "-o", directory / "client", ROOT / "tests/support/toys/etcd_client.go"], check=True)
     names = ["etcd1", "etcd2", "etcd3"]
     flags = "--data-dir /etcd-data --listen-client-urls http://0.0.0.0:2379 --listen-peer-urls http://0.0.0.0:2380"
     services = {

@@ -13,8 +13,8 @@ import pytest
 from ruamel.yaml import YAML
 
 from support import ROOT
-from support.compose import build_example, find_shell_image, run, run_for_results, write_project
-from support.real_runs import assert_correct_under_faults
+from support.machines.compose import build_example, find_shell_image, run, run_for_results, write_project
+from support.runs.real_runs import assert_correct_under_faults
 
 pytestmark = [pytest.mark.docker, pytest.mark.leftovers, pytest.mark.usefixtures("nothing_is_left")]
 

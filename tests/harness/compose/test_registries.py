@@ -9,11 +9,11 @@ from splitbrain.harness.compose.model.project import Project
 from splitbrain.harness.compose.running import images, registries
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.errors import UsageError
-from support.compose import find_shell_image, require_compose, write_project
-from support.docker_config import PROXIES, PROXY, DockerConfig
-from support.leftovers import on_engine
-from support.ports import reserve_port
-from support.stand_in_engine import serve_engine
+from support.machines.compose import find_shell_image, require_compose, write_project
+from support.machines.docker_config import PROXIES, PROXY, DockerConfig
+from support.machines.leftovers import on_engine
+from support.machines.stand_in_engine import serve_engine
+from support.processes.ports import reserve_port
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from splitbrain.harness.compose.model.startup import Dependencies, ServiceState
 from splitbrain.harness.compose.running import sockets
 from splitbrain.harness.compose.running.lasting import Activity, classify_processes
 from splitbrain.harness.environments.stray_data import WrittenFiles
-from support.compose import require_compose, run, write_project
+from support.machines.compose import require_compose, run, write_project
 
 DATA = [{"type": "volume", "target": "/data"}]
 SHARED = [{"type": "volume", "source": "shared", "target": "/data"}]

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from support.compose import find_shell_image, run, run_for_results, write_project
-from support.flawed_runs import list_objections
-from support.leftovers import on_engine
+from support.machines.compose import find_shell_image, run, run_for_results, write_project
+from support.machines.leftovers import on_engine
+from support.runs.flawed_runs import list_objections
 
 pytestmark = [pytest.mark.docker, pytest.mark.leftovers, pytest.mark.usefixtures("nothing_is_left")]
 

@@ -17,7 +17,7 @@ from splitbrain.harness.compose.running import subnet
 from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.gaps import derive_warnings
 from splitbrain.harness.nodes.warnings import Warnings
-from support.compose import find_shell_image, run, write_project
+from support.machines.compose import find_shell_image, run, write_project
 
 
 def describe(pools, **addresses):

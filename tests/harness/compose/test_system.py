@@ -39,7 +39,7 @@ from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.systems.program import SystemVersion
 from splitbrain.harness.systems.support import find_client_command
 from splitbrain.harness.testing.keywords import define_case
-from support.compose import require_compose, require_program, run, write_project
+from support.machines.compose import require_compose, require_program, run, write_project
 
 SERVICES = {name: {"image": "kv", "ports": [f"1700{index}:7000"]} for index, name in enumerate(["kv1", "kv2", "kv3"])}
 READY = json.dumps({"type": "ready", "operations": ["read", "write"]})

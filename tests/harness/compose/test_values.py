@@ -7,7 +7,7 @@ import pytest
 from splitbrain.harness.compose.system import load_system
 from splitbrain.harness.safety.matching import Matcher
 from splitbrain.harness.systems.values import gather_run_values
-from support.compose import require_compose
+from support.machines.compose import require_compose
 
 FILES = {
     ".env": 'BARE=Bare-7391 # a note\nexport QUOTED_PW="Quo\\"ted\\$7391"\nSINGLE=\'Sin$gle-7391\'\nSHORT=Sh0rt\n',

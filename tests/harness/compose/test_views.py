@@ -10,8 +10,8 @@ from splitbrain.harness.compose.model.mounts import Storage
 from splitbrain.harness.compose.model.startup import COMPLETED, ServiceState
 from splitbrain.harness.compose.running.viewers import Viewers
 from splitbrain.harness.nodes.warnings import Warnings
-from support.compose import find_shell_image, run_for_results, write_project
-from support.flawed_runs import list_objections
+from support.machines.compose import find_shell_image, run_for_results, write_project
+from support.runs.flawed_runs import list_objections
 
 
 def plan(directory, services, listed=()):

@@ -20,7 +20,7 @@ from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from support.local_commands import run_command
+from support.processes.local_commands import run_command
 
 
 def explore(seed=1, nemesis="explore", given=(), **options):

@@ -17,9 +17,9 @@ from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 from splitbrain.harness.systems.base import System
-from support import gossip
-from support.leftovers import on_engine
-from support.sshd import Machine, container_machines, namespace_machines, no_namespaces
+from support.machines.leftovers import on_engine
+from support.machines.sshd import Machine, container_machines, namespace_machines, no_namespaces
+from support.toys import gossip
 
 _ECHO = """
 import asyncio, json, os, pathlib, signal, struct, sys, time

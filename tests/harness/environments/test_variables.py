@@ -13,14 +13,14 @@ from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.environments.sim.programs import support
 from support import ROOT
-from support.compose import find_shell_image, require_compose, write_project
-from support.docker_config import PROXIES, PROXY, DockerConfig
-from support.leftovers import on_engine
-from support.preloaded import run_forked
-from support.reporting_store import SERVER
-from support.sshd import hosts_option, namespace_machines, no_namespaces
+from support.machines.compose import find_shell_image, require_compose, write_project
+from support.machines.docker_config import PROXIES, PROXY, DockerConfig
+from support.machines.leftovers import on_engine
+from support.machines.sshd import hosts_option, namespace_machines, no_namespaces
+from support.processes.preloaded import run_forked
+from support.toys.reporting_store import SERVER
 
-ADAPTER = ("--system", ROOT / "tests/support/reporting_store.py")
+ADAPTER = ("--system", ROOT / "tests/support/toys/reporting_store.py")
 CHOSEN = {"ftp_proxy": "http://127.0.0.1:7"}
 OWN = {"BACKUP_URL": "backup", "KC_PROXY": "edge"}
 SHELL = {"http_proxy": PROXY, "HTTPS_PROXY": PROXY, "All_Proxy": PROXY, "no_proxy": "localhost", "FORCE_COLOR": "1"}

@@ -1,10 +1,10 @@
-"""Fixtures that run the adapters of support/flawed_cluster.py."""
+"""Fixtures that run the adapters of support/toys/flawed_cluster.py."""
 
 import pytest
 
 from splitbrain.harness.environments.sim.programs.support import why_unavailable
-from support.flawed_runs import format_options, read_results
-from support.local_commands import run_command
+from support.processes.local_commands import run_command
+from support.runs.flawed_runs import format_options, read_results
 
 
 @pytest.fixture

@@ -6,14 +6,15 @@ import pytest
 
 from splitbrain import check, simulate
 from splitbrain.harness.environments.sim.programs.support import why_unavailable
-from support import SUPPORT, check_command
+from support import SUPPORT
+from support.processes import check_command
 
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(bool(why_unavailable()), reason="programs cannot be simulated here"),
 ]
 
-ADAPTERS = SUPPORT / "stamped_store.py"
+ADAPTERS = SUPPORT / "toys" / "stamped_store.py"
 RESTART = ["start kill on n2", "stop kill", "wait 2s"]
 
 

@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from support.compose import find_shell_image, require_compose, run_for_results, write_project
-from support.flawed_runs import ADAPTERS, list_objections
+from support.machines.compose import find_shell_image, require_compose, run_for_results, write_project
+from support.runs.flawed_runs import ADAPTERS, list_objections
 
 pytestmark = [pytest.mark.docker, pytest.mark.leftovers]
 

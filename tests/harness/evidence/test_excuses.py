@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from support.flawed_runs import list_objections
+from support.runs.flawed_runs import list_objections
 
 pytestmark = pytest.mark.integration
 

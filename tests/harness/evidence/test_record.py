@@ -5,8 +5,8 @@ import sys
 import pytest
 
 from splitbrain.harness.nemesis.faults.process import Restarted
-from support.flawed_runs import ADAPTERS, find_request, list_objections
-from support.layers import require_layers
+from support.plugins.layers import require_layers
+from support.runs.flawed_runs import ADAPTERS, find_request, list_objections
 
 pytestmark = pytest.mark.integration
 

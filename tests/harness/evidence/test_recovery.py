@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from support.flawed_runs import ADAPTERS, RESTART, list_objections
+from support.runs.flawed_runs import ADAPTERS, RESTART, list_objections
 
 pytestmark = pytest.mark.integration
 

@@ -15,9 +15,9 @@ from splitbrain.harness.checks.exercised import FAULT, POINT, PROFILE, Request
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.stored_runs.jobs import Cell
 from support import SUPPORT
-from support.campaigns import the_campaign
-from support.flawed_runs import find_request, format_options, list_objections, read_results
-from support.layers import require_layers
+from support.plugins.layers import require_layers
+from support.runs.campaigns import the_campaign
+from support.runs.flawed_runs import find_request, format_options, list_objections, read_results
 
 slow = pytest.mark.slow
 REFUSED = 254
@@ -104,7 +104,7 @@ def test_a_clock_fault_on_a_clockless_program_is_skipped_unless_it_is_named(run_
     require_layers("clock")
     if shutil.which("cc") is None:
         pytest.skip("there is no C compiler")
-    subprocess.run(["cc", "-o", "clockless", SUPPORT / "clockless.c"], check=True)
+    subprocess.run(["cc", "-o", "clockless", SUPPORT / "toys" / "clockless.c"], check=True)
     excluded = ",-clients,-restart,-pause,-slow,-memory,-shutdown,-disk" * (not objections)  # so that it is short
     results = run_locally(
         "Clockless", nodes=1, nemesis=nemesis + excluded, interval=1, time_limit=3, recovery_timeout=20

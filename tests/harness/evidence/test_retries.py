@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from support import crashing_store
-from support.layers import require_layers
-from support.local_commands import run_command
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command
+from support.toys import crashing_store
 
 pytestmark = pytest.mark.slow
 

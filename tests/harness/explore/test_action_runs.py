@@ -5,11 +5,11 @@ import json
 import pytest
 
 from support import SUPPORT
-from support.compose import require_program
-from support.layers import require_layers
-from support.local_commands import run_command
+from support.machines.compose import require_program
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command
 
-STORE = ("--system", str(SUPPORT / "maintained_store.py"))
+STORE = ("--system", str(SUPPORT / "defects" / "maintained_store.py"))
 ACTIONS = ("compact", "schedule", "bounce", "shutdown", "upgrade")
 PROGRAMS = {"etcd": "etcd", "redis": "redis-server", "postgresql": "psql"}
 NIGHTLY = (pytest.mark.slow, pytest.mark.rotated)

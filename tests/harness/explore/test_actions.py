@@ -19,7 +19,7 @@ from splitbrain.harness.systems.builtin.postgresql import PostgreSQL
 from splitbrain.harness.systems.faults import list_custom_faults
 from support import SUPPORT
 
-STORE = str(SUPPORT / "maintained_store.py")
+STORE = str(SUPPORT / "defects" / "maintained_store.py")
 
 
 def define_test(system="etcd", nemesis="explore", seed=1, nodes=3, **options):

@@ -6,9 +6,9 @@ import pytest
 
 from splitbrain.harness.explore.memory import read_sweeps
 from splitbrain.harness.explore.sweep import FailedPoint, Sweep
-from support import two_bug_store
-from support.layers import require_layers
-from support.local_commands import run_command
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command
+from support.toys import two_bug_store
 
 
 def fail(sweep, point, *rules, crash="kill"):

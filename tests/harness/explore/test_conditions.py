@@ -4,7 +4,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.environments.sim.programs import support
-from support import relay_store
+from support.toys import relay_store
 
 pytestmark = pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")
 

@@ -10,10 +10,10 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.report.evidence import describe_evidence
 from support import SUPPORT
-from support.layers import require_layers
-from support.local_commands import run_command
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command
 
-SYSTEM = f"{SUPPORT}/operated_store.py:Operated"
+SYSTEM = f"{SUPPORT}/toys/operated_store.py:Operated"
 RESTART = ["wait 300ms", "start kill on n1", "stop kill"]
 
 pytestmark = pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")

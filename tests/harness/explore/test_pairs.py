@@ -124,7 +124,7 @@ def test_an_action_that_takes_a_node_away_never_accompanies_other_faults():
     ],
 )
 def test_conditions_use_no_fault_that_is_excluded_or_limited(nemesis, expected):
-    options = Options(env="local", nodes=3, system=f"{SUPPORT}/operated_store.py:Operated", nemesis=nemesis)
+    options = Options(env="local", nodes=3, system=f"{SUPPORT}/toys/operated_store.py:Operated", nemesis=nemesis)
     elections = next(test for seed in range(1, 13) if (test := define(options, seed)).profile == "elections")
     assert {spec.name for spec in elections.nemesis} - {"partition", "pause", "kill", "restart"} == expected
     assert ("clock" in elections.select_layers(elections.system_class)) == ("clock" in expected)
@@ -230,7 +230,9 @@ def test_shrink_tries_to_drop_each_condition(steps, expected):
 
 def open_rounds(store, campaign, seed=1):
     nemesis = "explore:points-actions,-kill,-clock"
-    options = Options(env="local", nodes=1, system=f"{SUPPORT}/operated_store.py:Operated", nemesis=nemesis, preload=0)
+    options = Options(
+        env="local", nodes=1, system=f"{SUPPORT}/toys/operated_store.py:Operated", nemesis=nemesis, preload=0
+    )
     test = define(options, seed, given=["nodes"])
     rounds = PairRounds(test, Memory(store, "0" * 16, pytest.fail), campaign)
     rounds.plan(find_situation(test), left_out=())

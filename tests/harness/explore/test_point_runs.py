@@ -13,9 +13,10 @@ from splitbrain import FaultWindow
 from splitbrain.harness.explore.sweep import FailedPoint, Sweep
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from support import ROOT, crashing_store
-from support.layers import require_layers
-from support.local_commands import run_command
+from support import ROOT
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command
+from support.toys import crashing_store
 
 ADAPTER = crashing_store.__file__
 UNLINKED = "after unlink log.# (sync)"

@@ -13,7 +13,7 @@ from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.profiles import PROFILES, RECOVERY, REQUESTS
 from splitbrain.harness.explore.requests import OUTCOMES, RequestSweep
 from splitbrain.harness.explore.sweep import CRASHES, FailedPoint, Sweep
-from support.gateway_runs import ADAPTER
+from support.runs.gateway_runs import ADAPTER
 
 COMMIT = "db: COMMIT (INSERT jobs ~001)"
 WRITES = [COMMIT, "db: INSERT jobs ~001", "s3: PUT /data/#"]

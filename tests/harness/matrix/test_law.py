@@ -1,7 +1,7 @@
 """What fails in a plain run does not pass in any other setting, unless the cell names the excuse that applies.
 
-`support.matrix_cells` has the defects and the settings. Whether a defect has struck is decided from what the servers
-have logged, and never from the ledger, which is under test.
+`support.defects.matrix_cells` has the defects and the settings. Whether a defect has struck is decided from what the
+servers have logged, and never from the ledger, which is under test.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.definition.profiles import PROFILES
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.workloads import WORKLOADS
-from support import matrix_cells as cells
-from support.matrix_cells import CELLS, COMPOSE, CORRECT, DEFECTS, Cell, Setting
-from support.matrix_faults import VICTIM, Maintenance
-from support.matrix_runs import play
+from support.defects import matrix_cells as cells
+from support.defects.matrix_cells import CELLS, COMPOSE, CORRECT, DEFECTS, Cell, Setting
+from support.defects.matrix_faults import VICTIM, Maintenance
+from support.defects.matrix_runs import play
 
 
 def check_cell(cell, directory):

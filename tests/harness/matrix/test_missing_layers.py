@@ -9,8 +9,8 @@ import pytest
 
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.environments.local import namespaces
-from support.matrix_cells import ADAPTER_FAULTS, list_layers
-from support.matrix_runs import ADAPTER
+from support.defects.matrix_cells import ADAPTER_FAULTS, list_layers
+from support.defects.matrix_runs import ADAPTER
 
 REFUSED = 254
 

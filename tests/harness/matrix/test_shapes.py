@@ -5,8 +5,8 @@
 3. Adding a defect never improves a verdict.
 4. If a defect fails the gate, it still does so together with another defect that a baseline accepts.
 
-`support.shaped_rules` has the shapes and the defects, and `support.shaped_cases` runs one case by hand. Whether a
-system was harmed is decided from what its server has logged, and never from the audit, which is under test.
+`support.defects.shaped_rules` has the shapes and the defects, and `support.defects.shaped_cases` runs one case by hand.
+Whether a system was harmed is decided from what its server has logged, and never from the audit, which is under test.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.run.final_phase import FinalPhase
-from support import shaped_cases as cases
-from support.gated_runs import apply_gate
-from support.shaped_cases import CELLS, PLAIN, STORING_WORKLOADS, Case, Severity, play
-from support.shaped_rules import DEFECTS, HANDICAPS, LATE_KEYS, SHAPES
+from support.defects import shaped_cases as cases
+from support.defects.shaped_cases import CELLS, PLAIN, STORING_WORKLOADS, Case, Severity, play
+from support.defects.shaped_rules import DEFECTS, HANDICAPS, LATE_KEYS, SHAPES
+from support.runs.gated_runs import apply_gate
 
 needs_simulator = pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")
 
@@ -31,7 +31,7 @@ def check_case(case, directory):
     """Assert the first two laws, and return the outcome."""
     outcome = play(case, directory)
     broken_law = outcome.find_broken_law()
-    assert broken_law is None, f"{broken_law}: {outcome}\nin tests, run: python -m support.shaped_cases {case}"
+    assert broken_law is None, f"{broken_law}: {outcome}\nin tests, run: python -m support.defects.shaped_cases {case}"
     return outcome
 
 

@@ -24,7 +24,7 @@ from splitbrain.harness.nemesis.history import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.injection import Injection
 from splitbrain.harness.nemesis.targets import NoTargetError, Trigger
 from splitbrain.harness.systems.builtin.raft import Raft
-from support.synthetic_clusters import requested
+from support.samples.synthetic_clusters import requested
 
 NODES = ("n1", "n2", "n3")
 

@@ -12,7 +12,7 @@ from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.builtin.raft import Raft
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from support import SUPPORT
 def test_a_step_gives_up_on_a_node_that_has_crashed(nodes, step):
     run = simulate(
         seed=1,
-        system=f"{SUPPORT / 'matrix_system.py'}:Matrix",
+        system=f"{SUPPORT / 'defects' / 'matrix_system.py'}:Matrix",
         workload="register",
         tuning="defect=crash",
         nodes=nodes,

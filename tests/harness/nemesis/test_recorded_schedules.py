@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 
 def assert_repeated(seed, nemesis, seconds):

@@ -20,7 +20,7 @@ from splitbrain.harness.nemesis.targets import (
     choose_nodes,
 )
 from splitbrain.harness.systems.base import NodeStatus
-from support.synthetic_clusters import FIVE, calm, names, random_views, seeds, status, with_nodes
+from support.samples.synthetic_clusters import FIVE, calm, names, random_views, seeds, status, with_nodes
 
 SIZES = {"one", "minority-third", "minority", "majority", "all"}
 

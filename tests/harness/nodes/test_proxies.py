@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from support.docker_config import PROXY
+from support.machines.docker_config import PROXY
 
 PROGRAM = """
 import asyncio, json, os, subprocess, urllib.request

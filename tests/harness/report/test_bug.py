@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from support import crashing_store
-from support.layers import require_layers
-from support.local_commands import run_command
-from support.ports import reserve_port
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command
+from support.processes.ports import reserve_port
+from support.toys import crashing_store
 
 SECRET = "correct-horse-battery"
 ADAPTER = """

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from support import restarted_store
-from support.compose import find_shell_image, require_compose, run, write_project
-from support.waiting import eventually
+from support.machines.compose import find_shell_image, require_compose, run, write_project
+from support.processes.waiting import eventually
+from support.toys import restarted_store
 
 pytestmark = pytest.mark.docker
 

@@ -14,9 +14,9 @@ import pytest
 
 from splitbrain.harness.report.bug.support.sockets import decode_address
 from splitbrain.harness.report.bug.verification import verify
-from support import report_reader
-from support.bug_reports import assert_reproduced, export, fail, follow, list_processes_in, restart, subclass
-from support.waiting import eventually
+from support.processes import report_reader
+from support.processes.waiting import eventually
+from support.runs.bug_reports import assert_reproduced, export, fail, follow, list_processes_in, restart, subclass
 
 LOOPBACK_ONLY = "Network: loopback"
 AS_NOBODY = 'ip link set lo up && exec unshare --user --map-user=65534 --map-group=65534 env -i "$@"'

@@ -18,7 +18,10 @@ from splitbrain.harness.report.bug.saved_data import SavedData
 from splitbrain.harness.report.bug.symptom import Symptoms
 from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.stored_runs.run import load_results
-from support.bug_reports import (
+from support.plugins.sweeps import sweep
+from support.processes.local_commands import run_command
+from support.processes.waiting import eventually
+from support.runs.bug_reports import (
     ADAPTER,
     WRITES,
     assert_reproduced,
@@ -30,9 +33,6 @@ from support.bug_reports import (
     restart,
     subclass,
 )
-from support.local_commands import run_command
-from support.sweeps import sweep
-from support.waiting import eventually
 
 CLIENT = """
 import json, os, socket, sys

@@ -11,10 +11,10 @@ from urllib.parse import quote
 import pytest
 from hypothesis import given, settings
 
-from support import crashing_store
-from support.compose import require_compose
-from support.local_commands import run_command
-from support.made_up_secrets import MARK, SPELLINGS, assert_absent, secrets
+from support.machines.compose import require_compose
+from support.processes.local_commands import run_command
+from support.samples.made_up_secrets import MARK, SPELLINGS, assert_absent, secrets
+from support.toys import crashing_store
 
 pytestmark = pytest.mark.slow
 

@@ -25,7 +25,7 @@ from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.variables import Occurrence
 from splitbrain.harness.stored_runs.occurrences import find_occurrences
 from splitbrain.harness.systems.description import describe_nodes
-from support.made_up_secrets import SPELLINGS, assert_absent, one_line_secrets, secrets
+from support.samples.made_up_secrets import SPELLINGS, assert_absent, one_line_secrets, secrets
 
 MADE_UP = "Made-up-7391"
 NOWHERE = Path("/nonexistent/report")

@@ -8,7 +8,7 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.commands.check.command import check_command
 from splitbrain.harness.commands.console.parameters import build_command
 from splitbrain.harness.commands.report import report_command
-from support.tables import table
+from support.samples.tables import table
 
 READ = '{"type":"invoke","who":0,"f":"read"}\n{"type":"ok","who":0,"f":"read","value":5}\n'
 

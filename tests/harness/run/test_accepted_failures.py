@@ -1,4 +1,4 @@
-"""A failure that a baseline accepts hides no other. `support.known_bug_store` describes the bugs.
+"""A failure that a baseline accepts hides no other. `support.defects.known_bug_store` describes the bugs.
 
 `tests/harness/matrix/test_shapes.py` has the same law for generated systems.
 """
@@ -11,7 +11,7 @@ from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import SUPPORT
-from support.gated_runs import apply_gate, read_row
+from support.runs.gated_runs import apply_gate, read_row
 
 pytestmark = [
     pytest.mark.integration,
@@ -26,7 +26,7 @@ RANDOM_KILLS = {"scenario": None, "nemesis": "kill:all", "interval": 1, "time_li
 @pytest.fixture
 def run_store(tmp_path):
     def run(known, new="none", **options):
-        system = f"{SUPPORT / 'known_bug_store.py'}:KnownBugStore"
+        system = f"{SUPPORT / 'defects' / 'known_bug_store.py'}:KnownBugStore"
         return run_case(define_case(system=system, tuning=f"known={known},new={new}", **DEFAULTS | options), tmp_path)
 
     return run

@@ -1,7 +1,7 @@
 """Whole runs that must notice what a fault has damaged, and runs of correct stores that look similar and must pass.
 
-`support.ailing_server` describes the settings. Unless a test says otherwise, n2 of three nodes is restarted, and ails
-from then on.
+`support.defects.ailing_server` describes the settings. Unless a test says otherwise, n2 of three nodes is restarted,
+and ails from then on.
 """
 
 import re
@@ -14,7 +14,7 @@ from splitbrain.harness.definition.revisions import LATEST
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from support import ailing_server
+from support.defects import ailing_server
 
 pytestmark = pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.agent import libfaketime
-from support import SUPPORT, ticking_register
-from support.layers import require_layers
-from support.local_commands import run_test
+from support import SUPPORT
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_test
+from support.toys import ticking_register
 
 pytestmark = pytest.mark.slow
 

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.environments.sim.programs import support
-from support import ailing_server
+from support.defects import ailing_server
 
 pytestmark = [
     pytest.mark.integration,

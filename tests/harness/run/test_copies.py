@@ -1,4 +1,4 @@
-"""Whole runs that look at every copy in the end. `support.forwarding_server` describes the defects.
+"""Whole runs that look at every copy in the end. `support.defects.forwarding_server` describes the defects.
 
 Unless a test says otherwise, all nodes lose power once, n1 leads, and n3 has the defect from then on.
 """
@@ -27,16 +27,16 @@ from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.stored_runs.run import read_results
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case, simulate
-from support.local_commands import run_command, run_test
-from support.preloaded import run_forked
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
+from support.processes.local_commands import run_command, run_test
+from support.processes.preloaded import run_forked
 
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here"),
 ]
 
-ADAPTERS = Path(__file__).parents[2] / "support" / "forwarding_store.py"
+ADAPTERS = Path(__file__).parents[2] / "support" / "defects" / "forwarding_store.py"
 STORE = f"{ADAPTERS}:ForwardingStore"
 SETTINGS = ("defect", "victim", "witness", "reads", "shows", "onset", "pace")
 NODES = ("n1", "n2", "n3")

@@ -11,10 +11,10 @@ from splitbrain.harness.environments.crash_recorder import Crash, FileOperation
 from splitbrain.harness.stored_runs.crash_files import locate_archive, read_crashes
 from splitbrain.harness.timeline.crash_choice import choose_crashes
 from splitbrain.harness.timeline.excerpt import merge_timeline
-from support import crashing_store
-from support.compose import find_shell_image
-from support.layers import require_layers
-from support.local_commands import run_command
+from support.machines.compose import find_shell_image
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command
+from support.toys import crashing_store
 
 UNDATED = [(math.inf, math.inf)]
 

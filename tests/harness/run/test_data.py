@@ -1,4 +1,4 @@
-"""Whole runs and smoke tests with deletes, large values and replicas that must agree. See `support.deleting_server`."""
+"""Whole runs and smoke tests of `deleting_server`, with deletes, large values and replicas that must agree."""
 
 import json
 import sys
@@ -13,11 +13,11 @@ from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import SUPPORT
-from support.local_commands import run_test
+from support.processes.local_commands import run_test
 
 pytestmark = pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")
 
-ADAPTERS = SUPPORT / "deleting_store.py"
+ADAPTERS = SUPPORT / "toys" / "deleting_store.py"
 RESTART = ["wait 1500ms", "start kill on n1", "stop kill", "wait 200ms"]
 DEFAULTS = {"seed": 1, "nodes": 1, "rate": 100, "time_limit": 1, "revision": 5, "scenario": RESTART}
 WITHOUT_REVISION = {"nodes": 1, "rate": 100, "time_limit": 1, "workload": "register"}

@@ -7,7 +7,7 @@ import pytest
 from splitbrain import System
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
-from support import check_command
+from support.processes import check_command
 
 ADAPTER = """
 from splitbrain.harness.systems.builtin import raft

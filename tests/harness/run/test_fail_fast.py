@@ -14,7 +14,7 @@ from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.workloads.queue import TotalQueue
 from splitbrain.harness.workloads.register import Register
-from support.quirky_system import run_json, write_adapter
+from support.toys.quirky_system import run_json, write_adapter
 
 RETRIED_TWICE = {"seed": 1, "mutant": "C4", "nemesis": "partition:leader", "interval": 2, "rate": 50, "nodes": 3}
 

@@ -24,7 +24,7 @@ def compact_under(fault, node):
 
 
 def play(rule, *steps, adapter="Store", revision=LATEST):
-    system = f"{SUPPORT / 'compacting_store.py'}:{adapter}"
+    system = f"{SUPPORT / 'toys' / 'compacting_store.py'}:{adapter}"
     options = {"seed": 1, "nodes": 3, "rate": 30, "time_limit": 0.1, "revision": revision}
     return simulate(system=system, tuning=f"rule={rule}", scenario=["wait 0.5s", *steps], **options)
 

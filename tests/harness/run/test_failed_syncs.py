@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from support import logged_register
-from support.layers import require_layers
-from support.local_commands import run_test
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_test
+from support.toys import logged_register
 
 pytestmark = pytest.mark.slow
 

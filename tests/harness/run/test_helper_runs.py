@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.compose import find_shell_image
-from support.gateway_runs import declare, run, start
+from support.machines.compose import find_shell_image
+from support.runs.gateway_runs import declare, run, start
 
 pytestmark = pytest.mark.integration
 

@@ -19,8 +19,8 @@ from splitbrain.harness.generator import AnyOf, Calls, Limit, OnThreads, Templat
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
 from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.run.operations.driver import Driver
-from support.leftovers import processes_naming
-from support.waiting import async_eventually, eventually
+from support.machines.leftovers import processes_naming
+from support.processes.waiting import async_eventually, eventually
 
 LONG_S = 60.0
 WORKERS = 4

@@ -19,7 +19,7 @@ from splitbrain.harness.run.operations.quota import KeyQuota
 from splitbrain.harness.run.operations.reuse import WithinQuota
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.pace import Pace
-from support.generator_schedule import simulate_generator
+from support.samples.generator_schedule import simulate_generator
 
 WORKERS = 6
 WITH_KEYS = [name for name in WORKLOADS if WORKLOADS[name].has_independent_keys]

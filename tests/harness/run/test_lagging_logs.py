@@ -13,14 +13,14 @@ from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.workloads import WORKLOADS
 from support import SUPPORT
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here"),
 ]
 
-ADAPTERS = SUPPORT / "lazy_store.py"
+ADAPTERS = SUPPORT / "defects" / "lazy_store.py"
 WITHOUT_UPDATES = find_first_revision(lambda behaviour: behaviour.updates_during_catch_up) - 1
 RESTART = ["wait 1s", "start kill on n2", "wait 0.5s"]
 """The heal restarts the node, so that no update of the workload reaches it."""

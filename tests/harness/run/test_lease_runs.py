@@ -9,9 +9,10 @@ import shutil
 import pytest
 
 from splitbrain import check
-from support import ROOT, SUPPORT, check_command
-from support.local_commands import run_test
-from support.preloaded import run_forked
+from support import ROOT, SUPPORT
+from support.processes import check_command
+from support.processes.local_commands import run_test
+from support.processes.preloaded import run_forked
 
 pytestmark = pytest.mark.integration
 
@@ -20,7 +21,7 @@ PARTITIONS = "--nodes 3 --nemesis partition --interval 1 --time-limit 8"
 
 
 def start(directory, adapter, options):
-    system = adapter if "/" in adapter else f"{SUPPORT / 'lease_store.py'}:{adapter}"
+    system = adapter if "/" in adapter else f"{SUPPORT / 'toys' / 'lease_store.py'}:{adapter}"
     fixed = ["--env", "sim", "--seed", "1", "--rate", "100", "--directory", "run"]
     return run_forked("run", "--system", system, *fixed, *options.split(), cwd=directory)
 
@@ -34,7 +35,7 @@ def simulate(directory, adapter, options):
 def declare(directory, *attributes):
     """Return an adapter like `Leased` with other attributes."""
     for name in ("lease_store.py", "lease_server.py"):
-        shutil.copy(SUPPORT / name, directory)
+        shutil.copy(SUPPORT / "toys" / name, directory)
     with (directory / "lease_store.py").open("a") as file:
         file.write(f"\n\nclass Other(Leased):\n    {'; '.join(attributes)}\n")
     return f"{directory / 'lease_store.py'}:Other"
@@ -145,7 +146,7 @@ def test_the_lock_on_redis(tmp_path, faults, verdict):
 
 @pytest.mark.slow
 def test_an_exported_counterexample_keeps_its_times_and_leases(tmp_path):
-    adapter = f"{SUPPORT / 'lease_store.py'}:Fenced"
+    adapter = f"{SUPPORT / 'toys' / 'lease_store.py'}:Fenced"
     assert run_test(tmp_path, adapter, f"{QUIET} --seed 1 --tuning bug=grants-all")["verdict"] == "invalid"
     assert run_forked("export", "run", "--pytest", "exported.py", "--system", adapter, cwd=tmp_path).returncode == 0
     exported = runpy.run_path(str(tmp_path / "exported.py"))

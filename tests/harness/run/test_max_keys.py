@@ -4,10 +4,10 @@ import json
 import tempfile
 
 import pytest
+from splitbrain.harness.definition.default_revision import SeedSource
 
 from splitbrain import System, simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.definition.default_revision import SeedSource
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.testing.keywords import define_case, parse_case
@@ -16,7 +16,7 @@ from support import SUPPORT
 
 needs_programs = pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")
 
-ADAPTERS = SUPPORT / "quota_store.py"
+ADAPTERS = SUPPORT / "defects" / "quota_store.py"
 LIMITS = [1, 2, 5, 30]
 RESTART = ["wait 1s", "start kill on n1", "stop kill"]
 SMALL = {"seed": 1, "nodes": 3, "rate": 40, "time_limit": 3, "recovery_timeout": 5}
@@ -149,7 +149,7 @@ def test_the_survey_spreads_a_few_keys_over_the_shards():
     ("name", "options", "topic"),
     [
         ("Unenforced", {"revision": 5}, "max_keys"),
-        ("Unenforced", {"workload": f"{SUPPORT}/eventual_workloads.py:Unaudited", "rate": 100}, "max_keys"),
+        ("Unenforced", {"workload": f"{SUPPORT}/defects/eventual_workloads.py:Unaudited", "rate": 100}, "max_keys"),
         ("Standby", {"revision": 5}, "may_rejoin_as_standby"),
     ],
 )

@@ -11,10 +11,10 @@ import pytest
 
 from splitbrain.harness.environments.local import namespaces
 from support import SUPPORT
-from support.preloaded import run_forked
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
+from support.processes.preloaded import run_forked
 
-ADAPTER = SUPPORT / "misleading_system.py"
+ADAPTER = SUPPORT / "toys" / "misleading_system.py"
 TYPO = r"AttributeError: .*conection.*misleading_system.py:\d+"
 CASES = [
     ("Racy", "--workload cas-register", "invalid", "pairs of updates overlapped"),

@@ -9,12 +9,12 @@ import pytest
 
 from splitbrain.harness.nemesis.option import DEFAULT
 from support import SUPPORT
-from support.campaigns import the_campaign
-from support.local_commands import run_command
+from support.processes.local_commands import run_command
+from support.runs.campaigns import the_campaign
 
 pytestmark = pytest.mark.slow
 
-FILE = SUPPORT / "single_server.py"
+FILE = SUPPORT / "toys" / "single_server.py"
 ENVIRONMENTS = ["sim", "local"]
 SHORT = ["--nodes", 3, "--interval", 1, "--time-limit", 4, "--rate", 30]
 

@@ -17,7 +17,7 @@ from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from support import ailing_server
+from support.defects import ailing_server
 
 needs_programs = pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")
 

@@ -1,7 +1,7 @@
 """Named examples of how recovery is judged. `matrix/test_shapes.py` tests the general laws on the same store.
 
-A case is written as `WORKLOAD/SHAPES/FLAWS`; see `support.shaped_cases`. The fault hits n2 of three nodes, and the
-flaws begin when n2 is back. With `has_one_error=False`, each error of the store names its cause.
+A case is written as `WORKLOAD/SHAPES/FLAWS`; see `support.defects.shaped_cases`. The fault hits n2 of three nodes, and
+the flaws begin when n2 is back. With `has_one_error=False`, each error of the store names its cause.
 """
 
 from functools import cache
@@ -12,9 +12,9 @@ from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
 from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, NEW_KEY, OLD_KEY, ONE_NODE, READS, SIZE
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.run.recovery.audit import LATE_UPDATES
-from support.shaped_cases import Case, play
-from support.shaped_rules import COMMON_ERROR, MAX_KEYS, NODES, VICTIM
-from support.sweeps import sweep
+from support.defects.shaped_cases import Case, play
+from support.defects.shaped_rules import COMMON_ERROR, MAX_KEYS, NODES, VICTIM
+from support.plugins.sweeps import sweep
 
 pytestmark = [
     pytest.mark.integration,

@@ -15,7 +15,7 @@ from splitbrain.harness.definition.revisions import LATEST
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from support.quirky_system import call_json, write_adapter
+from support.toys.quirky_system import call_json, write_adapter
 
 CUT_LEADER = ["wait 200ms", "start partition on leader", "wait 2s", "stop partition", "start kill on previous"]
 

@@ -20,7 +20,7 @@ from splitbrain.harness.nodes.runtime import ConnectFailed
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.builtin.raft import Raft
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 ALL = "partition,clock,kill,pause"
 

@@ -16,9 +16,9 @@ from splitbrain.harness.run.secrets import RunSecrets
 from splitbrain.harness.safety.hiding import list_strings
 from splitbrain.harness.stored_runs.run import SavedResults, load_results
 from splitbrain.harness.testing.run import simulate
-from support import talkative_store
-from support.local_commands import run_command
-from support.made_up_secrets import MARK
+from support.processes.local_commands import run_command
+from support.samples.made_up_secrets import MARK
+from support.toys import talkative_store
 
 WORDS = "zqseven horse"
 """A password that a signature would keep, since it has no digit."""

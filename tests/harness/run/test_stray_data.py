@@ -8,10 +8,10 @@ import pytest
 
 from splitbrain.harness.environments.docker.base_image import ensure_base_image
 from splitbrain.harness.environments.docker.engine import DockerEngine
-from support.layers import require_layers
-from support.leftovers import on_engine
-from support.local_commands import run_command, run_test
-from support.stray_register import write_adapter
+from support.machines.leftovers import on_engine
+from support.plugins.layers import require_layers
+from support.processes.local_commands import run_command, run_test
+from support.toys.stray_register import write_adapter
 
 pytestmark = pytest.mark.slow
 

@@ -26,7 +26,7 @@ from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.testing.keywords import define_case
-from support.quirky_system import call_json, run_json, write_adapter
+from support.toys.quirky_system import call_json, run_json, write_adapter
 
 
 def test_options_override_the_adapter_and_only_differences_are_printed(tmp_path):

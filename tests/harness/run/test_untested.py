@@ -11,7 +11,7 @@ from splitbrain.harness.definition.options import Options
 from splitbrain.harness.gaps import derive_warnings
 from splitbrain.harness.run.untested import list_run_gaps
 from splitbrain.harness.systems.base import System
-from support.observations import examined
+from support.samples.observations import examined
 
 
 def list_warnings(nemesis="kill", nodes=3, failovers=0, has_leader=True, has_failover=True, failure=None, **fields):

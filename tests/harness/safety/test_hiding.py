@@ -13,7 +13,7 @@ from splitbrain.harness.safety.hiding import Secrets, find_given_secrets, hide_o
 from splitbrain.harness.safety.matching import Matcher, Value
 from splitbrain.harness.safety.placeholders import could_stand_for
 from splitbrain.harness.safety.secrecy import Secrecy
-from support.made_up_secrets import ESCAPINGS, assert_absent, one_line_secrets
+from support.samples.made_up_secrets import ESCAPINGS, assert_absent, one_line_secrets
 
 
 def know(secret):

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from support.local_commands import run_command
-from support.waiting import eventually
+from support.processes.local_commands import run_command
+from support.processes.waiting import eventually
 
 BUG = "--env sim --nodes 3 --mutant Q1 --nemesis partition:leader-in-minority --interval 2 --concurrency 4n --seed 7"
 

@@ -24,9 +24,9 @@ from splitbrain.harness.shrink.summary import ONLY_WITH_MORE_FAULTS
 from splitbrain.harness.stored_runs.artefact import build_artefact, first_signature, read_artefact
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from support import two_bug_store
-from support.local_commands import run_command
-from support.two_bug_store import KILLS
+from support.processes.local_commands import run_command
+from support.toys import two_bug_store
+from support.toys.two_bug_store import KILLS
 
 ADAPTER = two_bug_store.__file__
 STEPS = ["wait 500ms", "start kill on all", "stop kill", "wait 500ms"]

@@ -27,8 +27,8 @@ from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.testing.keywords import define_case
 from support import ROOT
-from support.local_commands import run_command
-from support.quirky_system import call_json, run_json, write_adapter
+from support.processes.local_commands import run_command
+from support.toys.quirky_system import call_json, run_json, write_adapter
 
 S = 1_000_000_000
 TEST = define_case(seed=1, env="local", system="etcd", nodes=5)

@@ -37,7 +37,7 @@ def test_the_advice_fits_the_client():
 @pytest.mark.skipif(bool(support.why_unavailable()), reason="no simulator")
 @pytest.mark.parametrize(("adapter", "has_advice"), [("Indeterminate", True), ("Sealed", False)])
 def test_try_meets_refused_connections(capsys, adapter, has_advice):
-    system = f"{SUPPORT}/sealed_store.py:{adapter}"
+    system = f"{SUPPORT}/toys/sealed_store.py:{adapter}"
     advice = suggest_definite(Own(), [REFUSED]).partition(": ")[2]
     assert call(["try", system, "--env", "sim", "--nodes", "1", "--json"]) == 0
     assert (advice in json.loads(capsys.readouterr().out)["steps"][-1]["sentence"]) == has_advice

@@ -9,11 +9,11 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.environments.sim.programs import support
 from support import SUPPORT
-from support.preloaded import run_forked
+from support.processes.preloaded import run_forked
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(support.why_unavailable()), reason="no simulator")]
 
-SEALED = f"{SUPPORT}/sealed_store.py"
+SEALED = f"{SUPPORT}/toys/sealed_store.py"
 
 
 @pytest.fixture

@@ -63,18 +63,18 @@ def test_fail_fast_is_accepted_with_a_warning(attempt, capsys):
 
 @pytest.mark.parametrize(("mistake", "words"), MISTAKES)
 def test_a_mistake_is_named(attempt, mistake, words):
-    code, failures, _ = attempt(SUPPORT / "faulty_adapter.py", "--tuning", f"mistake={mistake}")
+    code, failures, _ = attempt(SUPPORT / "toys" / "faulty_adapter.py", "--tuning", f"mistake={mistake}")
     assert code == 1
     assert any(words in sentence for sentence in failures), failures
 
 
 def test_a_final_read_on_a_connection_that_was_idle_is_retried(attempt):
-    code, failures, _ = attempt(f"{SUPPORT}/forgetful_store.py:ClosesIdleConnections")
+    code, failures, _ = attempt(f"{SUPPORT}/defects/forgetful_store.py:ClosesIdleConnections")
     assert (code, failures) == (0, [])
 
 
 def test_replicas_that_never_converge_fail_the_concurrent_clients(attempt):
-    code, failures, _ = attempt(f"{SUPPORT}/forgetful_store.py:NeverConverges", "--nodes", "3")
+    code, failures, _ = attempt(f"{SUPPORT}/defects/forgetful_store.py:NeverConverges", "--nodes", "3")
     assert code == 1
     assert any("even without faults" in sentence for sentence in failures), failures
 
@@ -82,14 +82,14 @@ def test_replicas_that_never_converge_fail_the_concurrent_clients(attempt):
 def test_a_replica_without_final_reads_does_not_pass_the_concurrent_clients(capsys, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    adapter = f"{SUPPORT}/forgetful_store.py:FallsSilent"
+    adapter = f"{SUPPORT}/defects/forgetful_store.py:FallsSilent"
     call(["try", adapter, "--env", "sim", "--workload", "eventual-register", "--recovery-timeout", "2", "--json"])
     outcomes = {step["step"]: step["outcome"] for step in json.loads(capsys.readouterr().out)["steps"]}
     assert (outcomes["read back"], outcomes["compete"]) == ("right", "not tried")
 
 
 def test_a_run_names_a_wrong_address_too():
-    system = str(SUPPORT / "faulty_adapter.py")
+    system = str(SUPPORT / "toys" / "faulty_adapter.py")
     run = simulate(system=system, tuning="mistake=loopback", nodes=1, nemesis="none", startup_timeout=2, seed=1)
     assert "n1 listens on 127.0.0.1:7000, but clients need it on 192.0.2.1:7000" in run.results.reason
 

@@ -9,10 +9,10 @@ import pytest
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments.local import namespaces
 from support import SUPPORT
-from support.preloaded import run_forked
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
+from support.processes.preloaded import run_forked
 
-ADAPTER = SUPPORT / "faulty_adapter.py"
+ADAPTER = SUPPORT / "toys" / "faulty_adapter.py"
 
 MISTAKES = [
     ("later-background", "`command` must stay in the foreground"),

@@ -15,7 +15,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.catalogue import Filter, open_catalogue
 from splitbrain.harness.stored_runs.jobs import Cell
-from support.campaigns import CELL, STALE, save_rows
+from support.runs.campaigns import CELL, STALE, save_rows
 
 RUN = ("run", "--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "1")
 OTHER = Cell(env="docker", nodes=5, nemesis="clock")

@@ -18,7 +18,7 @@ from splitbrain.harness.stored_runs.logs import CitedLine, find_cited_line
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.stored_runs.verification import read_run_row
-from support.observations import examined, judge_run
+from support.samples.observations import examined, judge_run
 
 TEST = define(Options(env="sim", nemesis="none", nodes=1), seed=1)
 POINT = "after truncate wal"

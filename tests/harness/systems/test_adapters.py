@@ -20,7 +20,7 @@ from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems import SYSTEMS
 from support import ROOT
-from support.preloaded import run_forked
+from support.processes.preloaded import run_forked
 
 EXAMPLE = ROOT / "examples" / "http_register" / "http_register.py"
 

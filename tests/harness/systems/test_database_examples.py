@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from support import ROOT
-from support.local_commands import run_command, run_test
+from support.processes.local_commands import run_command, run_test
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.environments.local import namespaces
-from support.preloaded import run_forked
+from support.processes.preloaded import run_forked
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "lease_lock"
 SERVER = runpy.run_path(str(EXAMPLE / "server.py"))

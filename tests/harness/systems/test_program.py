@@ -10,8 +10,8 @@ import pytest
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.program import Program, SystemVersion, describe_programs
 from support import SUPPORT
-from support.local_commands import run_command
-from support.single_server import SERVER
+from support.processes.local_commands import run_command
+from support.toys.single_server import SERVER
 
 ADAPTER = """
 import os, pathlib, secrets, splitbrain
@@ -96,7 +96,8 @@ def test_a_campaign_over_nodes_and_tuning_has_one_version_until_the_program_is_e
         ]
 
     (tmp_path / "kv.py").write_text(
-        f"import pathlib, runpy\nclass Kv(runpy.run_path({str(SUPPORT / 'single_server.py')!r})['SingleServer']):\n"
+        "import pathlib, runpy\n"
+        f"class Kv(runpy.run_path({str(SUPPORT / 'toys' / 'single_server.py')!r})['SingleServer']):\n"
         "    def files(self, node, nodes):\n"
         "        return {'server.py': f'# {nodes} {self.tuning}\\n' + pathlib.Path('program').read_text()}\n"
     )

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from support.preloaded import run_forked
-from support.waiting import eventually
+from support.processes.preloaded import run_forked
+from support.processes.waiting import eventually
 
 pytest_plugins = ["pytester"]
 

@@ -17,7 +17,7 @@ import pytest
 from splitbrain import Definite, HistoryError, Mismatch, Recorder, Versioned, assert_linearizable, check, models
 from splitbrain.checkers import formats
 from support import ROOT
-from support.ports import reserve_port
+from support.processes.ports import reserve_port
 
 pytest_plugins = ["pytester"]
 

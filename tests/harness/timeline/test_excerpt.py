@@ -10,8 +10,8 @@ from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_LOG_BY
 from splitbrain.harness.report.page.content import build_report
 from splitbrain.harness.timeline.build import timeline
 from splitbrain.harness.timeline.excerpt import merge_timeline, select_excerpt
-from support import crashing_store
-from support.local_commands import run_command
+from support.processes.local_commands import run_command
+from support.toys import crashing_store
 
 SECOND = 10**9
 MARKUP = "<img src=x onerror=alert(1)>"

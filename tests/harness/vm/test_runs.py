@@ -19,7 +19,7 @@ from support import ROOT
 
 pytestmark = pytest.mark.slow
 
-SYSTEM = ["--system", ROOT / "tests/support/guest_system.py"]
+SYSTEM = ["--system", ROOT / "tests/support/toys/guest_system.py"]
 CALM = [*SYSTEM, "--nodes", 1, "--nemesis", "none", "--time-limit", 0.5, "--rate", 60]
 POWER = [*SYSTEM, "--nodes", 1, "--tuning", "sync=no", "--nemesis", "disk:lose:all,clock", "--interval", 1]
 
@@ -93,7 +93,7 @@ def test_seeds_differ_and_a_replay_with_other_input_says_so(monkeypatch):
 
 @pytest.mark.rotated
 def test_a_scenario_with_a_client_process_runs_for_pytest_and_leaves_this_machine_alone(tmp_path):
-    shutil.copy(ROOT / "tests/support/line_client.py", "client.py")
+    shutil.copy(ROOT / "tests/support/toys/line_client.py", "client.py")
     options = {"client": "python3 client.py .", "scenario": ["wait 300ms"], "time_limit": 0.3, "concurrency": 2}
     run = run_case(define_case(seed=1, env="vm", system="redis", nodes=1, **options), tmp_path / "store")
     assert run.results.checks["linearizable"].verdict == "valid"

@@ -11,7 +11,7 @@ from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.vm.doubts import account_for_guest
 from splitbrain.harness.vm.needs import Needs
-from support.observations import examined, judge_run
+from support.samples.observations import examined, judge_run
 
 TEST = define(Options(env="sim", nemesis="none"), seed=1)
 NOTHING = Needs([], {}, [], [], {}, {})

@@ -12,7 +12,7 @@ from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.workloads.queue import AtLeastOnceQueue
-from support.observations import judge_run
+from support.samples.observations import judge_run
 
 
 def put(value, status="ok", key=0):

@@ -14,8 +14,8 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.workloads import is_served
 from splitbrain.harness.workloads.transactions import ListAppend, Predicate, RwRegister
 from support import ROOT
-from support.preloaded import run_forked
-from support.transaction_notation import history
+from support.processes.preloaded import run_forked
+from support.samples.transaction_notation import history
 
 SQLITE = ROOT / "examples/transactions/sqlite.py"
 SIM = "--env sim --nodes 3 --nemesis partition:leader-in-minority --interval 2 --time-limit 6 --rate 60"

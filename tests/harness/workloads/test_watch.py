@@ -10,7 +10,7 @@ from splitbrain.harness.definition.builder import select_workload
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads.watch import Watch
 from support import ROOT
-from support.quirky_system import call_json
+from support.toys.quirky_system import call_json
 
 FEED = ROOT / "examples/feed/feed.py"
 slow = pytest.mark.slow

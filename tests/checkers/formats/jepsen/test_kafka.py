@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from support import check_command
+from support.processes import check_command
 
 RECORDS = [[0, 5], [1, 6], [2, 7]]
 SEEK = "seek-to-beginning?"

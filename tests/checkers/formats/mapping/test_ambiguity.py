@@ -15,8 +15,8 @@ from splitbrain.checkers.formats import files
 from splitbrain.checkers.history import History
 from splitbrain.checkers.inference import results
 from splitbrain.checkers.inference.updates import apply_meanings
-from support.check_command import run
-from support.tables import table
+from support.processes.check_command import run
+from support.samples.tables import table
 
 RESULTS = {  # the rows that fit the meaning, and the result of the last one that does not
     ("write", "previous"): (["write,1,", "write,2,1", "write,3,2"], "1"),

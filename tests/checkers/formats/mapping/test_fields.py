@@ -5,8 +5,8 @@ import json
 import pytest
 
 from splitbrain.checkers import check, formats
-from support.check_command import run
-from support.tables import table
+from support.processes.check_command import run
+from support.samples.tables import table
 
 NESTED = "--field f=Input.Op --field key=Input.Key --field value=Input.Value --field result=Output.Value"
 EVENTS = "--field f=Value.Op --field key=Value.Key --field value=Value.Value"

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from support import check_command
+from support.processes import check_command
 
 FIELDS = [f"--field={field}" for field in ("f=Input.Op", "value=Input.Value", "result=Output.Value")]
 

@@ -12,7 +12,7 @@ from splitbrain.checkers.history.operation import kind_key
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.relevance import find_relevant_indexes
 from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
-from support.fuzz import made
+from support.oracles.fuzz import made
 
 
 @pytest.fixture(autouse=True)

@@ -13,8 +13,8 @@ from splitbrain.checkers.history.phrases import describe_operation
 from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.linearizability.blind_writes import cut_at, find_cut_points
 from splitbrain.checkers.linearizability.counterexample.minimize import group_by_value
-from support.checker_oracle import is_linearizable
-from support.fuzz import made
+from support.oracles.checker_oracle import is_linearizable
+from support.oracles.fuzz import made
 
 SEEDS = range(1500)
 ENGINES = ("auto", "search", "reference")

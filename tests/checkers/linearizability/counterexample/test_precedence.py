@@ -14,7 +14,7 @@ from splitbrain.checkers.linearizability.counterexample.precedence import (
     find_shortest_cycle,
 )
 from splitbrain.checkers.svg.image import render_svg
-from support.checker_oracle import register_history
+from support.oracles.checker_oracle import register_history
 
 
 def write(value: int, call: int, back: int, process: int = 0) -> Operation:

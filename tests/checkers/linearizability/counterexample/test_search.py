@@ -13,9 +13,9 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.counterexample.counters import summarize_additions
 from splitbrain.checkers.linearizability.counterexample.minimize import Subhistory
 from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
-from support.check_command import history, run
-from support.checker_oracle import is_linearizable, object_history, versioned_history
-from support.fuzz import checked_wrongly
+from support.oracles.checker_oracle import is_linearizable, object_history, versioned_history
+from support.oracles.fuzz import checked_wrongly
+from support.processes.check_command import history, run
 
 
 def op(f: str, call: int, back: int | None, value: object = None, result: object = None, **more) -> Operation:

@@ -13,9 +13,9 @@ from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.queue import engine
 from splitbrain.checkers.linearizability.queue.engine import encode_operations
 from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
-from support.checker_oracle import is_linearizable
-from support.fuzz_queues import MODELS, PURE, a_queue, made, outcomes, simulated, swapped
-from support.reference_services import plain, service_history
+from support.oracles.checker_oracle import is_linearizable
+from support.oracles.fuzz_queues import MODELS, PURE, a_queue, made, outcomes, simulated, swapped
+from support.oracles.reference_services import plain, service_history
 
 
 def timed(*rows):

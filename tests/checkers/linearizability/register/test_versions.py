@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import History, Operation, Verdict, check, models, unfinished
 from splitbrain.checkers.linearizability.register.versions import find_conflict
-from support.checker_oracle import is_linearizable, versioned_history
-from support.sweeps import sweep
+from support.oracles.checker_oracle import is_linearizable, versioned_history
+from support.plugins.sweeps import sweep
 
 MODEL = models.versioned_register(None)
 

@@ -14,7 +14,7 @@ from splitbrain.checkers.linearizability.search.kernels.layout import SLOT_BITS
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
 from splitbrain.checkers.linearizability.search.vectors import VectorStates
 from splitbrain.checkers.linearizability.witness import replay
-from support.checker_oracle import (
+from support.oracles.checker_oracle import (
     NAMES,
     is_linearizable,
     keyed_text_history,
@@ -22,7 +22,7 @@ from support.checker_oracle import (
     register_history,
     versioned_history,
 )
-from support.reference_services import service_history
+from support.oracles.reference_services import service_history
 
 INITIAL = {
     "cas-register": 0,

@@ -13,8 +13,8 @@ from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.search.driver import FrontierSearch
 from splitbrain.checkers.linearizability.search.strings import INITIAL_NODES, StringStates
 from splitbrain.checkers.linearizability.witness import replay
-from support.checker_oracle import by_subsets, keyed_text_history
-from support.sweeps import sweep
+from support.oracles.checker_oracle import by_subsets, keyed_text_history
+from support.plugins.sweeps import sweep
 
 KV = models.get("kv")
 

@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.checkers import ModelError, check, formats
-from support.turns import turns
+from support.samples.turns import turns
 
 
 def acquire(process, result=None, value=None):

@@ -14,8 +14,8 @@ from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.lost_writes import find_lost_writes
 from splitbrain.checkers.svg.image import render_svg
-from support.check_command import run
-from support.checker_oracle import register_history
+from support.oracles.checker_oracle import register_history
+from support.processes.check_command import run
 
 ZEROS = "\0\0\0\0"
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from support.launcher_daemon import TIMEOUT_S, launcher_daemon
+from support.machines.launcher_daemon import TIMEOUT_S, launcher_daemon
 
 
 @pytest.fixture(scope="session")

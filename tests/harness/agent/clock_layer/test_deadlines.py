@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent.clock_layer.installer import STUB_ADDRESS
-from support.launcher_daemon import TIMEOUT_S
-from support.waiting import eventually
+from support.machines.launcher_daemon import TIMEOUT_S
+from support.processes.waiting import eventually
 
 pytestmark = pytest.mark.integration
 

@@ -9,8 +9,8 @@ import time
 
 import pytest
 
-from support.launcher_daemon import TIMEOUT_S, launcher_daemon
-from support.waiting import eventually
+from support.machines.launcher_daemon import TIMEOUT_S, launcher_daemon
+from support.processes.waiting import eventually
 
 HOUR_MS, NS_PER_MS, NS_PER_S = 3_600_000, 10**6, 10**9
 PRINT_TIME = ("date", "+%s%N")

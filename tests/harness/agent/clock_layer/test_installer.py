@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent.clock_layer.installer import STUB_ADDRESS
-from support.launcher_daemon import TIMEOUT_S, launcher_daemon
+from support.machines.launcher_daemon import TIMEOUT_S, launcher_daemon
 
 pytestmark = pytest.mark.integration
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from support.launcher_daemon import TIMEOUT_S, launcher_daemon
-from support.waiting import eventually
+from support.machines.launcher_daemon import TIMEOUT_S, launcher_daemon
+from support.processes.waiting import eventually
 
 HOUR_MS = 3_600_000
 REALTIME, MONOTONIC = str(time.CLOCK_REALTIME), str(time.CLOCK_MONOTONIC)

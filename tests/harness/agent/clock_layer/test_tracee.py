@@ -11,8 +11,8 @@ import time
 import pytest
 
 from splitbrain.harness.agent.processes.procfs import read_process_state
-from support.launcher_daemon import TIMEOUT_S
-from support.waiting import eventually
+from support.machines.launcher_daemon import TIMEOUT_S
+from support.processes.waiting import eventually
 
 HOUR_MS = 3_600_000
 ROUNDS = 40

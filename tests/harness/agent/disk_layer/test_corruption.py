@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.harness.agent.disk_layer.daemon import corrupt, repair
 from splitbrain.harness.agent.disk_layer.file import PAGE_SIZE
-from support.disk_layer import ModelDisk, read_all
+from support.machines.disk_layer import ModelDisk, read_all
 
 GOOD = b"\0\0x\0"
 

@@ -18,8 +18,8 @@ import pytest
 
 from splitbrain.harness.agent import libc
 from splitbrain.harness.agent.disk_layer.backing_store import STORE_NAME
-from support.disk_layer import DAEMON, TIMEOUT_S, mount_layer
-from support.waiting import eventually
+from support.machines.disk_layer import DAEMON, TIMEOUT_S, mount_layer
+from support.processes.waiting import eventually
 
 pytestmark = pytest.mark.local
 

@@ -5,7 +5,7 @@ import os
 from splitbrain.harness.agent.disk_layer.backing_store import MAX_DESCRIPTORS
 from splitbrain.harness.agent.disk_layer.disk import COMMIT_INTERVAL_S, WRITE_BACK_S
 from splitbrain.harness.agent.disk_layer.file import MAX_PAGES_PER_OPERATION, PAGE_SIZE
-from support.disk_layer import FILE, ModelDisk
+from support.machines.disk_layer import FILE, ModelDisk
 
 OLD, NEW = b"o" * PAGE_SIZE, b"n" * PAGE_SIZE
 

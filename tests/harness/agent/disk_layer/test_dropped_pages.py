@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from splitbrain.harness.agent.disk_layer.disk import WRITE_BACK_S
 from splitbrain.harness.agent.disk_layer.file import PAGE_SIZE, list_pages
 from splitbrain.harness.agent.disk_layer.power_loss import evict_dropped_pages
-from support.disk_layer import ModelDisk, read_all
+from support.machines.disk_layer import ModelDisk, read_all
 
 OLD = b"o" * PAGE_SIZE
 NEW = b"n" * PAGE_SIZE

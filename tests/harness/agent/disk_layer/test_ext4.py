@@ -17,7 +17,7 @@ import pytest
 from splitbrain.harness.agent import libc
 from splitbrain.harness.agent.disk_layer.file import PAGE_SIZE
 from splitbrain.harness.agent.disk_layer.protocol import FALLOCATE_KEEP_SIZE, FALLOCATE_PUNCH_HOLE, RENAME_EXCHANGE
-from support.disk_layer import TIMEOUT_S, mount_layer
+from support.machines.disk_layer import TIMEOUT_S, mount_layer
 
 pytestmark = pytest.mark.slow  # not `local`: a user namespace may not mount a loop device
 

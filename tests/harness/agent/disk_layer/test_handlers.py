@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule, run_state_machine_as_test
 
 from splitbrain.harness.agent import libc
-from support.disk_layer import mount_layer
+from support.machines.disk_layer import mount_layer
 
 pytestmark = [pytest.mark.local, pytest.mark.slow]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent.disk_layer import mount
-from support.disk_layer import TIMEOUT_S
+from support.machines.disk_layer import TIMEOUT_S
 
 
 def test_a_missing_device_is_named(monkeypatch, tmp_path):

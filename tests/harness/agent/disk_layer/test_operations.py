@@ -10,7 +10,7 @@ from splitbrain.harness.agent.disk_layer.backing_store import BackingStore
 from splitbrain.harness.agent.disk_layer.disk import VolatileDisk
 from splitbrain.harness.agent.disk_layer.file import PAGE_SIZE
 from splitbrain.harness.agent.disk_layer.operations import MAX_OPERATIONS
-from support.disk_layer import DIRECTORY, FILE
+from support.machines.disk_layer import DIRECTORY, FILE
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent.disk_layer.labels import make_template
-from support.disk_layer import TIMEOUT_S, mount_layer
-from support.waiting import eventually
+from support.machines.disk_layer import TIMEOUT_S, mount_layer
+from support.processes.waiting import eventually
 
 REPLACE = """
 file = os.open("state-17.tmp", os.O_CREAT | os.O_WRONLY)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from splitbrain.harness.agent.disk_layer.file import PAGE_SIZE, File
 from splitbrain.harness.agent.disk_layer.inodes import Directory
 from splitbrain.harness.agent.disk_layer.power_loss import MAX_REPORTED
-from support.disk_layer import DIRECTORY, FILE, ModelDisk, read_all
+from support.machines.disk_layer import DIRECTORY, FILE, ModelDisk, read_all
 
 NAMES = (b"a", b"b", b"c")
 

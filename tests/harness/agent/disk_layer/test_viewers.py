@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from support.disk_layer import TIMEOUT_S, mount_layer
-from support.waiting import eventually
+from support.machines.disk_layer import TIMEOUT_S, mount_layer
+from support.processes.waiting import eventually
 
 pytestmark = pytest.mark.local
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent import layer_rpc, mounts
-from support.launcher_daemon import TIMEOUT_S, launcher_daemon
-from support.waiting import eventually
+from support.machines.launcher_daemon import TIMEOUT_S, launcher_daemon
+from support.processes.waiting import eventually
 
 
 @pytest.mark.integration

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.agent import mounts
 from splitbrain.harness.agent.launcher.daemon import Daemon, Options
-from support.launcher_daemon import TIMEOUT_S, launcher_daemon
+from support.machines.launcher_daemon import TIMEOUT_S, launcher_daemon
 
 
 @pytest.mark.local

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from support.launcher_daemon import TIMEOUT_S, launcher_daemon
+from support.machines.launcher_daemon import TIMEOUT_S, launcher_daemon
 
 
 @pytest.fixture(scope="module", params=[(), ("--clock", "wall")], ids=["plain", "clock"])

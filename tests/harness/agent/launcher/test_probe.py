@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.harness.agent import mounts
 from splitbrain.harness.agent.launcher.probe import find_obstacle
-from support.launcher_daemon import TIMEOUT_S, launcher_daemon
+from support.machines.launcher_daemon import TIMEOUT_S, launcher_daemon
 
 PRINT_OBSTACLE = "from splitbrain.harness.agent.launcher.probe import find_obstacle; print(find_obstacle(False))"
 

@@ -16,7 +16,7 @@ import pytest
 from splitbrain.harness.agent.network.nfqueue import PacketQueue, QueueSocket
 from splitbrain.harness.agent.network.rules import queue_rules
 from splitbrain.harness.agent.network.shaping import PacketSchedule, Scheduler, Traffic
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 pytestmark = pytest.mark.local
 

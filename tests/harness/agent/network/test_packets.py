@@ -29,7 +29,7 @@ from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import archive_context, ensure_node_image
 from support import ROOT, SUPPORT
-from support.leftovers import engine_client
+from support.machines.leftovers import engine_client
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -237,7 +237,7 @@ def plan(traffic: dict[str, float] | None, options: Mapping[str, object]) -> str
 @contextmanager
 def local() -> Iterator[Run]:
     environment = {**os.environ, "PYTHONPATH": str(AGENT.parent)}
-    command = [sys.executable, str(SUPPORT / "packet_probe.py")]
+    command = [sys.executable, str(SUPPORT / "machines" / "packet_probe.py")]
 
     def run(traffic: dict[str, float] | None, **options: object) -> Measurement:
         arguments = ["measure", "127.0.1.2", "127.0.1.1", plan(traffic, options)]
@@ -289,6 +289,8 @@ def start(client: DockerClient, run: str, image: str, address: str) -> str:
     client.api.put_archive(
         name,
         "/opt",
-        io.BytesIO(archive_context({**files, "packet_probe.py": (SUPPORT / "packet_probe.py").read_bytes()})),
+        io.BytesIO(
+            archive_context({**files, "packet_probe.py": (SUPPORT / "machines" / "packet_probe.py").read_bytes()})
+        ),
     )
     return name

@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness.agent.network.ports import Port
 from splitbrain.harness.agent.processes.procfs import ProcessState, descendants, read_process_state
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 DEADLINE_S = 10.0
 

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.agent.network.shaping import BACKLOG_MS, REORDER_DELAY_MS, PacketSchedule, Scheduler, Traffic
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 MS = 1_000_000
 MANY = 50_000

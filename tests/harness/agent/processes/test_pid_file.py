@@ -14,7 +14,7 @@ import pytest
 
 from splitbrain.harness.agent.processes.pid_file import Process, ProcessError
 from splitbrain.harness.agent.processes.procfs import read_process_state
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 DEADLINE_S = 10.0
 SLEEP = ["sleep", "60"]

@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness.agent.processes.systemd import SystemdService
 from splitbrain.harness.environments.ssh import installation
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 DEADLINE_S = 20.0
 _FAKE = """#!/bin/sh

@@ -14,7 +14,7 @@ from splitbrain.harness.agent.processes.pid_file import ProcessError
 from splitbrain.harness.agent.processes.procfs import read_process_state
 from splitbrain.harness.agent.processes.supervisor import MAX_LOG_BYTES, lock_log, read_log, shorten_log
 from splitbrain.harness.agent.processes.tree import NodeTree, decode_exit_status
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 DEADLINE_S = 10.0
 

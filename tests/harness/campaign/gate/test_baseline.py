@@ -15,7 +15,7 @@ from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.testing.keywords import define_case
-from support.campaigns import CELL, STALE, accepting, summary
+from support.runs.campaigns import CELL, STALE, accepting, summary
 
 LOST = Signature("linearizable", "lost write")
 LEGACY = Signature("linearizable", "no order explains it", "read after write")

@@ -8,7 +8,7 @@ from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.failures import count_flaky, find_failure_versions
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
-from support.campaigns import CELL, STALE, figures
+from support.runs.campaigns import CELL, STALE, figures
 
 LOST = Signature("linearizable", "no order explains it", "read after write")
 ELSEWHERE = Cell(env="docker")

@@ -11,7 +11,7 @@ from splitbrain.harness.campaign.gate.decision import PlannedRuns, evaluate_gate
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
 from splitbrain.harness.campaign.plan.thresholds import parse_threshold
 from splitbrain.harness.failures.signature import Signature
-from support.campaigns import CELL, STALE, accepting, figures
+from support.runs.campaigns import CELL, STALE, accepting, figures
 
 LOST = Signature("linearizable", "no order explains it", "read after write")
 

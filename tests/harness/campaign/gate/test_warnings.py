@@ -19,7 +19,7 @@ from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.report.campaign import files, github, junit, markdown, text
 from splitbrain.harness.report.campaign.earlier import CampaignHistory
 from splitbrain.harness.report.campaign.page import render_campaign_page
-from support.campaigns import CELL
+from support.runs.campaigns import CELL
 
 DAMAGE = WarningRow("audit: reads failed", True, "n2 refused key seventeen", "read its log")
 NOTE = WarningRow("audit: leader not tried", False, "n3 never led", "add seeds")

@@ -22,10 +22,10 @@ from splitbrain.harness.campaign.pools.local import RunLimits, Task
 from splitbrain.harness.stored_runs.files import Assignment, load_row
 from splitbrain.harness.stored_runs.jobs import Cell
 from support import SUPPORT
-from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, Rows, started, summary, the_campaign
-from support.local_commands import run_command
-from support.single_server import SERVER
-from support.waiting import eventually
+from support.processes.local_commands import run_command
+from support.processes.waiting import eventually
+from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, Rows, started, summary, the_campaign
+from support.toys.single_server import SERVER
 
 # Importing it takes half a second, and every process of tests imports this file.
 pytestmark = pytest.mark.skipif(
@@ -329,7 +329,8 @@ def test_a_worker_runs_a_task_only_with_the_campaigns_files(tmp_path, monkeypatc
 @pytest.mark.rotated
 def test_a_campaign_refuses_a_worker_with_another_server_and_resumes_once_that_is_fixed(cluster, tmp_path):
     adapter = (
-        f"import pathlib, runpy\nclass Kv(runpy.run_path({str(SUPPORT / 'single_server.py')!r})['SingleServer']):\n"
+        "import pathlib, runpy\n"
+        f"class Kv(runpy.run_path({str(SUPPORT / 'toys' / 'single_server.py')!r})['SingleServer']):\n"
         "    version = 'declared'\n"
         "    def files(self, node, nodes):\n"
         "        return {'server.py': pathlib.Path('server.py').read_text()}\n"

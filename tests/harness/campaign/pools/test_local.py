@@ -21,8 +21,8 @@ from splitbrain.harness.campaign.pools import local
 from splitbrain.harness.campaign.pools.local import ChildProcesses, RunLimits, Task, run_all, run_process
 from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.jobs import Cell
-from support.campaigns import CELL
-from support.waiting import eventually
+from support.processes.waiting import eventually
+from support.runs.campaigns import CELL
 
 DEADLINE_S = 60.0
 AMPLE = RunLimits(wall_s=DEADLINE_S, memory_mb=8192)

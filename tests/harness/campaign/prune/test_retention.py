@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness.campaign.plan.schema import Keep
 from splitbrain.harness.campaign.prune.retention import Retention
 from splitbrain.harness.gaps import WarningRow
-from support.campaigns import save_rows
+from support.runs.campaigns import save_rows
 
 KILOBYTE = 1000
 

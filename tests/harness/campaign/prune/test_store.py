@@ -20,7 +20,7 @@ from splitbrain.harness.campaign.prune.store import prune_store
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import stamp
 from support import ROOT
-from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
+from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 
 DAY_S = 86400
 

@@ -13,7 +13,7 @@ import pytest
 from splitbrain.checkers import Event
 from splitbrain.checkers.formats import jsonl
 from splitbrain.harness.commands.check import command as check_command
-from support.check_command import history, run
+from support.processes.check_command import history, run
 
 
 @pytest.fixture

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from splitbrain.harness.cli import call
-from support.check_command import run
-from support.turns import write_turns
+from support.processes.check_command import run
+from support.samples.turns import write_turns
 
 ACQUIRE, RELEASE = (0, "acquire", "a", "a"), (0, "release", "a", "a")
 STALE = [(0, "add", 2, None), (1, "read", None, 0), (1, "read", None, 2)]

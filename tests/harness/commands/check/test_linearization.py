@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from support.check_command import run
-from support.tables import table
+from support.processes.check_command import run
+from support.samples.tables import table
 
 TRANSFER = 'transfer,"{""from"":0,""to"":1,""amount"":1}"'
 

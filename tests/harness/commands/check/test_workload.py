@@ -8,7 +8,7 @@ import pytest
 from splitbrain import Failure, Result, Verdict
 from splitbrain.harness.checks.outcome import MAX_CUSTOM_RULES, convert_failures
 from splitbrain.harness.cli import call
-from support.check_command import history, run
+from support.processes.check_command import history, run
 
 SOURCE = r"""
 from dataclasses import replace

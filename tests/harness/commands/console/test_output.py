@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.commands.console.output import Terminal
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
 
 DEADLINE_S = 60.0
 HOSTILE = [

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.cli import COMMANDS, build_application
-from support.campaigns import SHORT
+from support.runs.campaigns import SHORT
 
 RUN = ("run", "--env", "sim", "--nodes", 3, "--time-limit", 1, "--rate", 30, "--seed", 1, "--directory", "run")
 

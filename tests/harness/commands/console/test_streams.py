@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from support.sweeps import pairs, sweep
+from support.plugins.sweeps import pairs, sweep
 
 pytestmark = pytest.mark.integration
 

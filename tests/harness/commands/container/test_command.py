@@ -17,7 +17,7 @@ import pytest
 from splitbrain.harness.commands.container.image import ensure_image
 from splitbrain.harness.commands.container.launch import LABEL
 from support import ROOT
-from support.waiting import eventually, only_builder
+from support.processes.waiting import eventually, only_builder
 
 pytestmark = [pytest.mark.docker, pytest.mark.skipif(not shutil.which("docker"), reason="docker is not installed")]
 

@@ -19,7 +19,7 @@ def list_calls(tmp_path, monkeypatch):
     """Put the stand-in on the path, and return a function that lists its calls of one kind."""
     program = tmp_path / "bin/docker"
     program.parent.mkdir()
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -IS {SUPPORT / "stand_in_docker.py"} "$@"\n')
+    program.write_text(f'#!/bin/sh\nexec {sys.executable} -IS {SUPPORT / "machines" / "stand_in_docker.py"} "$@"\n')
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
     monkeypatch.setenv("DOCKER_LOG", str(tmp_path / "calls.jsonl"))
@@ -68,7 +68,7 @@ def test_the_command_runs_as_the_owner_of_the_shared_files(splitbrain, list_call
 
 
 def test_it_works_on_macos_and_passes_the_options_on(list_calls, tmp_path):
-    platform = {"PYTHONPATH": str(SUPPORT / "other_platforms"), "IMITATED_PLATFORM": "darwin"}
+    platform = {"PYTHONPATH": str(SUPPORT / "processes" / "other_platforms"), "IMITATED_PLATFORM": "darwin"}
     command = [sys.executable, "-m", "splitbrain", "container", "--variable", "A=1", "run", "--base-image", "inner"]
     subprocess.run(command, cwd=tmp_path, env=os.environ | platform, check=True, timeout=60)
     assert list_calls("create")[-1][-6:] == ["splitbrain", "run", "--env", "local", "--base-image", "inner"]

@@ -14,8 +14,8 @@ from splitbrain.harness.environments.docker.attach import LABEL, AttachEnvironme
 from splitbrain.harness.environments.docker.hosts import parse_container_hosts
 from splitbrain.harness.environments.docker.resources import RUN_LABEL
 from splitbrain.harness.errors import UsageError
-from support.gossip import StaticGossip, heard_by
-from support.leftovers import on_engine, things_labelled
+from support.machines.leftovers import on_engine, things_labelled
+from support.toys.gossip import StaticGossip, heard_by
 
 NODES = ("n1", "n2")
 DEADLINE_S = 60.0

@@ -10,14 +10,14 @@ from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.run.faults import require_engine_support, select_run_faults
-from support.preloaded import run_forked
-from support.stand_in_engine import serve_engine
+from support.machines.stand_in_engine import serve_engine
+from support.processes.preloaded import run_forked
 
 NO_CGROUPS = {"CgroupDriver": "none", "CpuCfsQuota": False, "SecurityOptions": ["name=rootless"]}
 NO_CONTROLLER = NO_CGROUPS | {"CgroupDriver": "systemd"}
 
 ADAPTER = """
-from support.reporting_store import ReportingStore
+from support.toys.reporting_store import ReportingStore
 
 class InImage(ReportingStore):
     image = "kv:1"

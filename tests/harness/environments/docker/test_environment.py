@@ -28,8 +28,8 @@ from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
-from support.leftovers import engine_client, things_labelled
-from support.waiting import eventually
+from support.machines.leftovers import engine_client, things_labelled
+from support.processes.waiting import eventually
 
 if TYPE_CHECKING:
     from docker import DockerClient

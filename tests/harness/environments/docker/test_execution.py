@@ -13,9 +13,9 @@ from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import System
-from support.gossip import StaticGossip
-from support.leftovers import on_engine
-from support.waiting import eventually
+from support.machines.leftovers import on_engine
+from support.processes.waiting import eventually
+from support.toys.gossip import StaticGossip
 
 pytestmark = [pytest.mark.docker, pytest.mark.slow]
 

@@ -9,7 +9,7 @@ from splitbrain.harness.environments.docker import node_image
 from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.errors import EnvironmentFailure
-from support.leftovers import on_engine
+from support.machines.leftovers import on_engine
 
 
 @pytest.mark.docker

@@ -12,8 +12,8 @@ from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from support.docker_config import PROXIES, PROXY, DockerConfig
-from support.stand_in_engine import serve_engine
+from support.machines.docker_config import PROXIES, PROXY, DockerConfig
+from support.machines.stand_in_engine import serve_engine
 
 IMAGE = "private.invalid/kv:1"
 STORED = {"auth": base64.b64encode(b"me:Made-up-password").decode()}

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from support.compose import require_compose, write_project
+from support.machines.compose import require_compose, write_project
 
 pytestmark = pytest.mark.integration
 

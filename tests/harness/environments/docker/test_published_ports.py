@@ -11,9 +11,9 @@ from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.environments.docker.attach import AttachEnvironment
 from splitbrain.harness.environments.docker.resources import RUN_LABEL
 from splitbrain.harness.errors import UsageError
-from support.gossip import StaticGossip
-from support.leftovers import on_engine
-from support.preloaded import run_forked
+from support.machines.leftovers import on_engine
+from support.processes.preloaded import run_forked
+from support.toys.gossip import StaticGossip
 
 pytestmark = pytest.mark.docker
 

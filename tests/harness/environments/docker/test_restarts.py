@@ -15,10 +15,10 @@ import pytest
 from splitbrain.harness.environments.docker.attach import AttachEnvironment
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE, ensure_base_image
 from splitbrain.harness.environments.docker.engine import DockerEngine
-from support.gossip import StaticGossip, heard_by
-from support.leftovers import on_engine
-from support.quirky_system import SERVER, call_json, write_adapter
-from support.waiting import eventually
+from support.machines.leftovers import on_engine
+from support.processes.waiting import eventually
+from support.toys.gossip import StaticGossip, heard_by
+from support.toys.quirky_system import SERVER, call_json, write_adapter
 
 pytestmark = [pytest.mark.slow, pytest.mark.docker]
 

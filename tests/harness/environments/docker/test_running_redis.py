@@ -17,9 +17,9 @@ import pytest
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from support import ROOT
-from support.leftovers import on_engine
-from support.preloaded import run_forked
-from support.real_runs import assert_correct_under_faults
+from support.machines.leftovers import on_engine
+from support.processes.preloaded import run_forked
+from support.runs.real_runs import assert_correct_under_faults
 
 if TYPE_CHECKING:
     from docker import DockerClient

@@ -14,9 +14,9 @@ from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.resources import RUN_LABEL
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
 from splitbrain.harness.errors import UsageError
-from support.gossip import StaticGossip, heard_by
-from support.layers import require_layers
-from support.leftovers import on_engine, things_labelled
+from support.machines.leftovers import on_engine, things_labelled
+from support.plugins.layers import require_layers
+from support.toys.gossip import StaticGossip, heard_by
 
 pytestmark = pytest.mark.docker
 

@@ -14,8 +14,8 @@ import pytest
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.local.users import has_other_users
 from splitbrain.harness.nodes.location import NodeLocation
-from support.environment_setup import LocalGround, run_on_cluster
-from support.gossip import Gossip
+from support.machines.environment_setup import LocalGround, run_on_cluster
+from support.toys.gossip import Gossip
 
 pytestmark = pytest.mark.local
 

@@ -16,7 +16,7 @@ import pytest
 
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.environments.local.users import has_other_users
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 DEADLINE_S = 30.0
 NOBODY = 65534

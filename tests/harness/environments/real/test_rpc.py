@@ -11,7 +11,7 @@ import pytest
 from splitbrain.harness.environments.real import rpc
 from splitbrain.harness.environments.real.rpc import AgentLink
 from splitbrain.harness.errors import EnvironmentFailure
-from support.waiting import async_eventually
+from support.processes.waiting import async_eventually
 
 DEADLINE_S = 10.0
 

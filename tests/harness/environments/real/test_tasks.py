@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread, run_program
 from splitbrain.harness.errors import EnvironmentFailure
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 
 def alive(pid: int) -> bool:

@@ -19,9 +19,9 @@ from splitbrain.harness.environments.ssh.connection import RETRY_DELAYS_S, SshCo
 from splitbrain.harness.environments.ssh.hosts import SshHost
 from splitbrain.harness.environments.ssh.login import SshAccess
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from support.ports import reserve_port
-from support.sshd import DEADLINE_S, Machine, connected, generate_key
-from support.waiting import async_eventually
+from support.machines.sshd import DEADLINE_S, Machine, connected, generate_key
+from support.processes.ports import reserve_port
+from support.processes.waiting import async_eventually
 
 pytestmark = pytest.mark.usefixtures("own_home")
 

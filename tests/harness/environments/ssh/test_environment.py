@@ -26,8 +26,8 @@ from splitbrain.harness.environments.ssh.login import SshAccess
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.builtin.raft import Raft
-from support.sshd import DEADLINE_S, Machine
-from support.waiting import eventually
+from support.machines.sshd import DEADLINE_S, Machine
+from support.processes.waiting import eventually
 
 Ask = Callable[[AgentEnvironment, str, str], Awaitable[str]]
 Answer = Callable[[AgentEnvironment, str, str, str], Awaitable[None]]

@@ -24,8 +24,8 @@ from splitbrain.harness.environments.ssh.installation import (
     run_directory,
 )
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from support.sshd import DEADLINE_S, Machine
-from support.waiting import async_eventually
+from support.machines.sshd import DEADLINE_S, Machine
+from support.processes.waiting import async_eventually
 
 pytestmark = pytest.mark.usefixtures("own_home")
 

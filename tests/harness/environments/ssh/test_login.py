@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from splitbrain.harness.errors import EnvironmentFailure
-from support.sshd import connected, namespace_machines, no_namespaces
+from support.machines.sshd import connected, namespace_machines, no_namespaces
 
 pytestmark = [pytest.mark.local, pytest.mark.usefixtures("own_home")]
 

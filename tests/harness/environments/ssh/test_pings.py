@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from splitbrain.harness.environments.ssh.connection import SshConnection
-from support.sshd import Machine, connected
+from support.machines.sshd import Machine, connected
 
 pytestmark = pytest.mark.usefixtures("own_home")
 

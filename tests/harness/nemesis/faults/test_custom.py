@@ -23,7 +23,7 @@ from splitbrain.harness.shrink.original import _drop_triggers
 from splitbrain.harness.systems.fault_methods import _convert_to_json
 from support import SUPPORT
 
-ADAPTER = f"{SUPPORT / 'failpoint_store.py'}:FailpointStore"
+ADAPTER = f"{SUPPORT / 'toys' / 'failpoint_store.py'}:FailpointStore"
 
 
 class Compact(Fault):

@@ -19,7 +19,7 @@ from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.history import is_proved, unproved_nodes
 from splitbrain.harness.nemesis.injection import Observations
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from support.synthetic_clusters import (
+from support.samples.synthetic_clusters import (
     EFFECTIVE,
     FIVE,
     MS,

@@ -20,7 +20,7 @@ from splitbrain.harness.nemesis.faults.clock import random_bump_ms, random_drift
 from splitbrain.harness.nemesis.grudges import SHAPES
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError
 from splitbrain.harness.systems.base import System
-from support.synthetic_clusters import (
+from support.samples.synthetic_clusters import (
     FIVE,
     calm,
     every_kind,

@@ -14,7 +14,7 @@ from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis.faults.partition import Partition, PartitionFault
 from splitbrain.harness.nemesis.grudges import SHAPES, choose_largest_side
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from support.synthetic_clusters import FIVE, calm, observations, with_nodes
+from support.samples.synthetic_clusters import FIVE, calm, observations, with_nodes
 
 
 def resolve(shape, seed=1, nodes=FIVE, helpers=("etcd",), **view):

@@ -19,7 +19,7 @@ from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.history import Begun, Continued, Ended, Skipped, is_proved
 from splitbrain.harness.nodes.location import member_node, next_member_name
 from splitbrain.harness.systems.builtin.raft import Raft
-from support.synthetic_clusters import names, requested
+from support.samples.synthetic_clusters import names, requested
 
 MEMBERSHIP = FAULTS["membership"]
 

@@ -26,15 +26,16 @@ from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.systems.support import changes_singly, find_lacking
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from support import SUPPORT, paxos
-from support.local_commands import run_command
-from support.sweeps import pairs, sweep
+from support import SUPPORT
+from support.plugins.sweeps import pairs, sweep
+from support.processes.local_commands import run_command
+from support.toys import paxos
 
 needs_simulator = pytest.mark.skipif(support.why_unavailable() is not None, reason=str(support.why_unavailable()))
 
 
 def name_of(adapter):
-    return f"{SUPPORT / 'paxos.py'}:{adapter}"
+    return f"{SUPPORT / 'toys' / 'paxos.py'}:{adapter}"
 
 
 @pytest.fixture

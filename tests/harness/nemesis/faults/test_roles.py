@@ -20,8 +20,8 @@ from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.base import System
-from support.leftovers import on_engine
-from support.versioned_server import Sharded, WithRoles
+from support.machines.leftovers import on_engine
+from support.toys.versioned_server import Sharded, WithRoles
 
 
 def run_system(

@@ -22,7 +22,7 @@ from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.history import Begun
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from support.synthetic_clusters import FIVE, calm, injection
+from support.samples.synthetic_clusters import FIVE, calm, injection
 
 DEADLINE_NS = 60 * 10**9
 

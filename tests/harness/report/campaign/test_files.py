@@ -21,7 +21,7 @@ from splitbrain.harness.campaign.gate.decision import GateDecision, evaluate_gat
 from splitbrain.harness.campaign.plan.schema import Gate
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.campaign import files, github, junit, markdown
-from support.campaigns import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, STALE, Rows, accepting, figures, summary
+from support.runs.campaigns import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, STALE, Rows, accepting, figures, summary
 
 NASTY = 'a | b <script> & "c" \x00\x1b[31m `d` *e*\nf \ud800'.encode("utf-8", "replace").decode() + "\x00\x1b"
 

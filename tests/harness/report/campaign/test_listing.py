@@ -19,7 +19,7 @@ from splitbrain.harness.report.campaign import files, github, markdown, text
 from splitbrain.harness.report.campaign.earlier import CampaignHistory, describe_first_bad_version
 from splitbrain.harness.report.campaign.page import render_campaign_page
 from splitbrain.harness.stored_runs.jobs import Cell
-from support.campaigns import BROKEN_TWICE, STALE, accepting
+from support.runs.campaigns import BROKEN_TWICE, STALE, accepting
 
 CELL = Cell(env="local", system="kv.py", nemesis="explore")
 RULE = "a node exited with code 1 KeyError"

@@ -20,8 +20,8 @@ from splitbrain.harness.report.campaign.page import render_campaign_page
 from splitbrain.harness.stored_runs.catalogue import CampaignCounts
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
-from support.browser_page import Opened
-from support.campaigns import Rows
+from support.processes.browser_page import Opened
+from support.runs.campaigns import Rows
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser

@@ -17,7 +17,7 @@ from axe_playwright_python.sync_playwright import Axe
 
 from splitbrain.harness.report.page.content import build_report
 from support import ROOT
-from support.browser_page import VIEW, Opened
+from support.processes.browser_page import VIEW, Opened
 
 pytestmark = pytest.mark.integration
 

@@ -20,7 +20,7 @@ from splitbrain.checkers.violation import Step, Violation
 from splitbrain.harness.report.html import escape_html
 from splitbrain.harness.report.page.charts import FaultPeriod, Period, TimeScale
 from splitbrain.harness.report.page.failure import describe_period, place_faults, render_counterexample
-from support.fuzz import made
+from support.oracles.fuzz import made
 
 
 def assert_agreement(violation: Violation) -> None:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.report.page.charts import FaultPeriod, Leadership, NodeTimeline, Period
 from splitbrain.harness.report.page.content import Report, build_report
-from support.browser_page import Opened
+from support.processes.browser_page import Opened
 
 Image = pytest.importorskip("PIL.Image", reason="it compares images")
 ImageChops = pytest.importorskip("PIL.ImageChops", reason="it compares images")

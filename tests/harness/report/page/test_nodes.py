@@ -19,7 +19,7 @@ from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.report.page.charts import Leadership, Outage, Period
 from splitbrain.harness.report.page.content import build_report
 from splitbrain.harness.timeline.excerpt import merge_timeline
-from support.browser_page import Opened
+from support.processes.browser_page import Opened
 
 SECOND = 10**9
 MARKUP = "<img src=x onerror=alert(1)>"

@@ -13,7 +13,7 @@ import pytest
 from splitbrain import Definite, Mismatch, NodeLocation
 from splitbrain.harness.systems.builtin.nats import Nats, NatsClient
 from splitbrain.harness.systems.builtin.redis import Redis, RedisClient, RedisConnection
-from support.waiting import eventually
+from support.processes.waiting import eventually
 
 
 @contextmanager

@@ -11,9 +11,9 @@ import pytest
 
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.systems import SYSTEMS
-from support.preloaded import run_forked
-from support.real_runs import assert_correct_under_faults
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
+from support.processes.preloaded import run_forked
+from support.runs.real_runs import assert_correct_under_faults
 
 DATABASES = {
     "etcd": "/usr/bin/etcd",

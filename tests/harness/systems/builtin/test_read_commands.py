@@ -15,8 +15,8 @@ from splitbrain.harness.report.bug.support.clients import parse_output
 from splitbrain.harness.run.operations.data import create_workload
 from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.stored_runs.run import read_events
-from support.local_commands import run_command
-from support.sweeps import sweep
+from support.plugins.sweeps import sweep
+from support.processes.local_commands import run_command
 
 PROGRAMS = {
     "Raft": "sh",

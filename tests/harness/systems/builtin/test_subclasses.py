@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from splitbrain.harness.systems import SYSTEMS
-from support.quirky_system import run_json
+from support.toys.quirky_system import run_json
 
 CLIENTS = {
     "raft": ("RaftClient", "open_client(self, *arguments): return Client(*arguments)"),

@@ -13,7 +13,7 @@ import pytest
 from support import ROOT
 from support.programs.scripted import Simulated
 
-BEHAVIOURS = ROOT / "tests" / "support" / "kernel_behaviours"
+BEHAVIOURS = ROOT / "tests" / "support" / "machines" / "kernel_behaviours"
 PYTHON = os.environ.get("SPLITBRAIN_TEST_PYTHON", sys.executable)
 NOT_MODELLED = {"files.sqlite_in_another_thread"}
 """C code sees only one thread, so SQLite's `check_same_thread` never fails."""

@@ -1,1 +1,0 @@
-../../benchmarks/checker_histories.py

@@ -1,0 +1,1 @@
+"""Start splitbrain and other programs from a test, and wait for them."""

@@ -1,0 +1,1 @@
+"""Cores, servers, traces and damaged files of the built-in Raft."""

@@ -1,0 +1,1 @@
+"""Run a toy system or a campaign, and assert on the result."""
