@@ -286,8 +286,8 @@ def add_revision_option(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--revision",
         type=int,
-        choices=range(revisions.FIRST, revisions.LATEST + 1),
-        default=revisions.LATEST,
+        choices=range(revisions.FIRST, revisions.CURRENT + 1),
+        default=revisions.CURRENT,
         help="of all runs; the latest by default",
     )
 

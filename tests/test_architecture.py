@@ -482,7 +482,7 @@ def test_only_a_doubt_in_the_ledger_takes_back_a_verdict():
 
 # -- revisions and recovery --------------------------------------------------------------------------------------------
 
-REVISION_NUMBERS = {"revision_number", "behaviour_revision", "FIRST", "LATEST", "BEHAVIOURS", "find_first_revision"}
+REVISION_NUMBERS = {"revision_number", "behaviour_revision", "FIRST", "CURRENT", "BEHAVIOURS", "find_first_revision"}
 
 
 def is_revision_number(node: ast.AST) -> bool:

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.definition.revisions import LATEST
+from splitbrain.harness.definition.revisions import CURRENT
 from support import ROOT
 
 BENCHMARKS = ROOT / "benchmarks"
@@ -54,4 +54,4 @@ def test_false_alarms_are_counted_with_the_latest_revision():
     command = [sys.executable, BENCHMARKS / "false_alarms.py", *options]
     done = subprocess.run(command, capture_output=True, text=True, timeout=600)
     (inconclusive,) = json.loads(done.stdout)["unknown"]
-    assert f"--revision {LATEST} " in inconclusive
+    assert f"--revision {CURRENT} " in inconclusive

@@ -17,6 +17,7 @@ from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.groups import Group
+from splitbrain.harness.definition.revisions import describe_stale_seed
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UNKNOWN, UsageError
@@ -100,6 +101,8 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
         stopped_ns, status, versions = WRAPPERS[test.environment].inspect(test, inspection, files, terminal.say)
         causes = list_changed_versions(artefact.versions or {}, versions)
         difference = first_difference(run, files)
+        if difference and (stale_seed := describe_stale_seed(test.behaviour_revision)):
+            causes.insert(0, stale_seed)
         events = (files / HISTORY).read_bytes().count(b"\n")
         if (difference and difference.replayed is not None) or (causes and not events):
             terminal.error(f"not the recorded run: {short('; '.join(causes) or str(difference), 500)}")

@@ -31,6 +31,7 @@ from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, 
 from splitbrain.harness.commands.inspection import Stop, inspect_run
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
 from splitbrain.harness.definition.groups import Group
+from splitbrain.harness.definition.revisions import CURRENT, describe_stale_seed
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import INTERRUPTED, EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
@@ -162,9 +163,10 @@ def replay_command(
     A replay injects the recorded faults into the same nodes at the same times, or follows the run's scenario. It uses
     the recorded timeouts, but the adapter's current checks and fatal log patterns.
 
-    A run in sim or vm repeats exactly, which the command verifies by comparing digests. With --times, each further
-    replay gets a new seed and new faults. In other environments only the faults are repeated, so the failure may not
-    recur. Use --times to count how often it recurs, or --env vm to try one seed after another until it recurs.
+    A run in sim or vm repeats exactly within its revision, which the command verifies by comparing digests. With
+    --times, each further replay gets a new seed and new faults. In other environments only the faults are repeated, so
+    the failure may not recur. Use --times to count how often it recurs, or --env vm to try one seed after another until
+    it recurs.
 
     Exits with 0 if the replay is valid, with 1 if it is invalid, and with 2 if its verdict is unknown or its digest
     differs. A search with --env vm that finds no failure exits with 2. With --at, the exit code is 0 if the command of
@@ -256,9 +258,17 @@ class Replay:
         )
 
     def _warn_if_version_differs(self) -> None:
-        if self.artefact.version != VERSION:
+        if self._stale_seed is not None:
+            self.terminal.say(self._stale_seed)
+        elif self.artefact.version != VERSION:
             made_by = f"made by splitbrain {self.artefact.version}"
             self.terminal.say(f"{made_by}, replayed by {VERSION}: the run may differ")
+
+    @property
+    def _stale_seed(self) -> str | None:
+        """Why the seed, which decides this replay, may not give the recorded run; None if it should."""
+        is_exact = is_exact_replay(self.artefact, self.environment)
+        return describe_stale_seed(self.artefact.definition.behaviour_revision) if is_exact else None
 
     @property
     def outcomes(self) -> list[Results]:
@@ -279,7 +289,8 @@ class Replay:
 
     @property
     def _has_comparable_digest(self) -> bool:
-        return self.artefact.version == VERSION or self.environment in WRAPPERS
+        is_same_program = self.artefact.version == VERSION or self.environment in WRAPPERS
+        return is_same_program and self._stale_seed is None
 
     @cached_property
     def _recorded_results(self) -> SavedResults | None:
@@ -291,13 +302,18 @@ class Replay:
 
     @property
     def causes(self) -> list[str]:
-        """The known reasons why the first replay of programs differs from the recorded run."""
+        """The known reasons why the first replay differs from the recorded run, the likeliest first."""
+        if not self.has_diverged and self.matches_recording is not False:
+            return []
+        return [*filter(None, [self._stale_seed]), *self._list_changes_of_programs()]
+
+    def _list_changes_of_programs(self) -> list[str]:
         replayed = self.outcomes[0]
         recorded = self._recorded_results
-        if self.matches_recording is not False or not replayed.versions:
+        if not replayed.versions:
             return []
         causes = list_changed_versions(self.artefact.versions or {}, replayed.versions)
-        # The versions of earlier releases lack the checksum of the program, at the end.
+        # A stored version may lack the checksum of the program, at the end.
         if recorded is not None and not replayed.system_version.startswith(recorded.system_version):
             causes.append("the adapter has changed")
         if recorded is not None and recorded.is_repeatable is False:
@@ -310,13 +326,14 @@ class Replay:
     def has_diverged(self) -> bool:
         """Whether an exact replay differs from the recorded run, so that it says nothing about that run.
 
-        Another version may order events differently. If the same checker fails there, the replay still counts.
+        Another version may order events differently. If the same check fails there, the replays still count.
         """
-        if self.matches_recording is not False:
-            return False
         recorded = self.artefact.failure
-        replayed = first_signature(self.outcomes[0])
-        has_recurred = recorded is not None and replayed is not None and recorded.checker == replayed.checker
+        has_recurred = recorded is not None and any(recorded.checker in each.failed_checks for each in self.outcomes)
+        if self.matches_recording is None:  # without a digest, only the revision can tell
+            return self._stale_seed is not None and not has_recurred
+        if self.matches_recording:
+            return False
         return self._has_comparable_digest or not has_recurred
 
     @property
@@ -367,7 +384,7 @@ class Replay:
                 f"history        as recorded by splitbrain {self.artefact.version}, which computes digests differently"
             ]
         lines = [f"digest         {replayed}, but {recorded} was recorded by splitbrain {self.artefact.version}"]
-        if self.outcomes[0].versions:
+        if self.causes or self.outcomes[0].versions:
             lines += [f"cause          {cause}" for cause in self.causes or [_UNKNOWN_CAUSE]]
         if (difference := self.difference) is not None:
             return [*lines, *str(difference).split("\n")]
@@ -381,7 +398,8 @@ class Replay:
         if self.has_diverged:
             versions = f"recorded by splitbrain {self.artefact.version}, replayed by {VERSION}"
             causes = short("; ".join(self.causes), 500)
-            return f"not the recorded run ({causes or versions}); this one is {self.outcomes[0].verdict}"
+            summary = f"not the recorded run ({causes or versions}); this one is {self.outcomes[0].verdict}"
+            return summary + self._advise_on_stale_seed()
         if len(self.runs) > 1 or not is_exact_replay(self.artefact, self.environment):
             return f"{self.tally}{self._describe_change()}"
         failure = first_signature(self.outcomes[0])
@@ -389,6 +407,14 @@ class Replay:
             return "the failure did not reproduce" if self.artefact.failure else "no failure, as recorded"
         same = self._find_recurrence(self.outcomes[0])
         return f"the failure reproduced: {same}" if same else f"a different failure: {failure}"
+
+    def _advise_on_stale_seed(self) -> str:
+        """Return the end of a summary, if other seeds may still find the failure that the recorded seed has lost."""
+        if self._stale_seed is None or self.artefact.failure is None:
+            return ""
+        if len(self.runs) > 1:
+            return f"; {self.tally}"
+        return "; to find a failing seed again, add --times 20, or run `splitbrain shrink`"
 
     def _describe_change(self) -> str:
         """Return the end of a summary, if real nodes have run another version of the system than was recorded."""
@@ -419,6 +445,7 @@ class Replay:
         return {
             "verdict": self.verdict,
             "version": {"recorded": self.artefact.version, "replayed": VERSION},
+            "revision": {"recorded": self.artefact.definition.behaviour_revision, "replayed": CURRENT},
             "digest": {
                 "recorded": self.artefact.digest,
                 "replayed": self.outcomes[0].digest,

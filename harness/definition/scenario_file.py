@@ -8,7 +8,6 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.definition.builder import collect_run_options
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS, user_code_flags
 from splitbrain.harness.definition.options import OPTIONS, Options, is_omitted
 from splitbrain.harness.definition.test import Test
@@ -73,7 +72,7 @@ def _read_table(path: Path) -> dict[str, object]:
 def format_scenario(test: Test, comments: Sequence[str]) -> str:
     """Return the file that `load_scenario` reads back as this test, which must have a scenario."""
     assert test.environment not in EXISTING_HOST_ENVIRONMENTS
-    options = {name: value for name, value in collect_run_options(test).items() if name in _FILE_OPTIONS}
+    options = {name: value for name, value in test.options().items() if name in _FILE_OPTIONS}
     lines = [
         *(f"# {short(comment, 1000)}" for comment in comments),
         *(f"{name} = {_format_value(value)}" for name, value in options.items() if not is_omitted(name, value)),

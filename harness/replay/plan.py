@@ -13,6 +13,7 @@ import msgspec
 from splitbrain.harness.checks.wanted import format_without_shape
 from splitbrain.harness.definition.builder import fix_tuning, with_scenario, with_schedule
 from splitbrain.harness.definition.options import OPTIONS
+from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.failures.signature import Signature
@@ -23,10 +24,11 @@ from splitbrain.harness.version import VERSION
 
 def is_exact_replay(artefact: Artefact, environment: str) -> bool:
     """Return whether a replay in that environment repeats the run exactly, not just its faults."""
-    return environment == artefact.definition.environment and _follows_seed(environment)
+    return environment == artefact.definition.environment and follows_seed(environment)
 
 
-def _follows_seed(environment: str) -> bool:
+def follows_seed(environment: str) -> bool:
+    """Return whether the seed decides everything that happens in a run in that environment."""
     return environment == SimEnvironment.name or environment in WRAPPERS
 
 
@@ -45,8 +47,8 @@ def build_replay_test(artefact: Artefact, environment: str, number: int, aim_ane
     of the recorded node. A scenario is played again instead. In another environment, the options that only some
     environments have are reset. A replay that need not match the recorded digest looks for the recorded failure.
     """
-    seed = artefact.seed + (number if _follows_seed(environment) else 0)
-    test = msgspec.structs.replace(artefact.definition, seed=seed, version=VERSION)
+    seed = artefact.seed + (number if follows_seed(environment) else 0)
+    test = msgspec.structs.replace(artefact.definition, seed=seed, version=VERSION, behaviour_revision=CURRENT)
     is_exact = is_exact_replay(artefact, environment)
     must_match_digest = is_exact and number == 0 and artefact.digest is not None
     if not must_match_digest:

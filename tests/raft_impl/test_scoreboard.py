@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.definition.revisions import FIRST, LATEST
+from splitbrain.harness.definition.revisions import CURRENT, FIRST
 from splitbrain.raft_impl.mutants import MUTANTS
 from support import ROOT
 
@@ -15,7 +15,7 @@ PATCHES = sorted(SCOREBOARD.with_name("patches").glob("*.patch"))
 SAMPLE = {"E13": "recovery", "E6": "invariants", "D7": "invariants", "S9": "invariants", "C1": "linearizable"}
 """Bugs that take little to show, and a check that finds each."""
 
-with_revisions = pytest.mark.parametrize("revision", [FIRST, LATEST], ids=["first", "latest"])
+with_revisions = pytest.mark.parametrize("revision", [FIRST, CURRENT], ids=["first", "latest"])
 """The simulated Raft gets the first revision by default, but only later revisions have an audit."""
 
 
@@ -30,7 +30,7 @@ def scoreboard(*words, code=0):
     "revision",
     [
         pytest.param(FIRST, id="first", marks=pytest.mark.slow),
-        pytest.param(LATEST, id="latest", marks=pytest.mark.release),
+        pytest.param(CURRENT, id="latest", marks=pytest.mark.release),
     ],
 )
 def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else(revision):
@@ -79,4 +79,4 @@ def test_every_bug_has_options_that_show_it():
     """`--dry-run` prints them as commands, one for each bug."""
     done = subprocess.run([sys.executable, str(SCOREBOARD), "--dry-run"], capture_output=True, text=True, timeout=60)
     assert [line.split("--mutant ")[1].split()[0] for line in done.stdout.splitlines()] == list(MUTANTS)
-    assert all(f"--revision {LATEST}" in line for line in done.stdout.splitlines())
+    assert all(f"--revision {CURRENT}" in line for line in done.stdout.splitlines())

@@ -6,7 +6,7 @@
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.definition.revisions import LATEST
+from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -19,7 +19,7 @@ pytestmark = [
 ]
 
 KILL = ["wait 1.5s", "start kill on n2", "wait 0.3s", "stop kill", "end workload", "wait 0.5s"]
-DEFAULTS = {"scenario": KILL, "nodes": 3, "time_limit": 0.1, "rate": 30, "seed": 1, "revision": LATEST}
+DEFAULTS = {"scenario": KILL, "nodes": 3, "time_limit": 0.1, "rate": 30, "seed": 1, "revision": CURRENT}
 RANDOM_KILLS = {"scenario": None, "nemesis": "kill:all", "interval": 1, "time_limit": 2}
 
 

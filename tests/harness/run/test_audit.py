@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.definition.revisions import LATEST
+from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -193,7 +193,7 @@ def test_a_node_that_need_not_serve_but_refuses_its_old_keys_is_unconfirmed(run_
 
 @pytest.mark.integration
 def test_a_later_round_keeps_the_warning_of_an_earlier_round(tmp_path):
-    options = {**DEFAULTS, "revision": LATEST, "scenario": restart("n2"), "time_limit": 6}
+    options = {**DEFAULTS, "revision": CURRENT, "scenario": restart("n2"), "time_limit": 6}
     run = run_case(
         define_case(system=f"{ADAPTERS.with_name('forgetful_store.py')}:RefusesForAWhile", **options), tmp_path
     )

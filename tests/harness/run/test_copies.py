@@ -14,7 +14,7 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.checks.findings import MISSING_DATA_RULE
 from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, LEADER, MET, NOT_TRIED, READS, RESTART
 from splitbrain.harness.checks.points import find_last_hit
-from splitbrain.harness.definition.revisions import LATEST
+from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.environments.points import Point
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
@@ -40,7 +40,7 @@ ADAPTERS = Path(__file__).parents[2] / "support" / "defects" / "forwarding_store
 STORE = f"{ADAPTERS}:ForwardingStore"
 SETTINGS = ("defect", "victim", "witness", "reads", "shows", "onset", "pace")
 NODES = ("n1", "n2", "n3")
-DEFAULTS = {"seed": 1, "nodes": 3, "rate": 50, "time_limit": 0.1, "recovery_timeout": 20, "revision": LATEST}
+DEFAULTS = {"seed": 1, "nodes": 3, "rate": 50, "time_limit": 0.1, "recovery_timeout": 20, "revision": CURRENT}
 
 
 @pytest.fixture
@@ -397,7 +397,7 @@ def test_nothing_follows_a_failed_round_if_that_is_not_wanted_or_could_undo_the_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("revision", "looks"), [(9, False), (LATEST, True)])
+@pytest.mark.parametrize(("revision", "looks"), [(9, False), (CURRENT, True)])
 def test_the_look_follows_a_violation_under_random_faults_or_counts_as_untried(run_store, revision, looks):
     options = {"nemesis": "restart:all", "time_limit": 3, "closing_faults": "transfer", "revision": revision}
     run = run_store(defect="memory", victim="n1", **options)
@@ -471,7 +471,7 @@ def test_the_keys_at_the_ends_and_around_faults_come_first():
 
 @pytest.mark.parametrize("seed", sweep(range(1, 13), few=1))
 def test_the_built_in_raft_passes(seed):
-    run = simulate(seed=seed, nemesis="explore", time_limit=5, revision=LATEST)
+    run = simulate(seed=seed, nemesis="explore", time_limit=5, revision=CURRENT)
     run.assert_valid()
     assert bool(list_closing(run)) == (run.results.profile != "load")
 

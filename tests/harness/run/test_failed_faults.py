@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain import simulate
-from splitbrain.harness.definition.revisions import LATEST
+from splitbrain.harness.definition.revisions import CURRENT
 from support import SUPPORT
 
 pytestmark = pytest.mark.integration
@@ -23,7 +23,7 @@ def compact_under(fault, node):
     return [f"start {fault} on {node}", start, "wait 2s", f"stop {fault}", "stop compact", "wait 1s"]
 
 
-def play(rule, *steps, adapter="Store", revision=LATEST):
+def play(rule, *steps, adapter="Store", revision=CURRENT):
     system = f"{SUPPORT / 'toys' / 'compacting_store.py'}:{adapter}"
     options = {"seed": 1, "nodes": 3, "rate": 30, "time_limit": 0.1, "revision": revision}
     return simulate(system=system, tuning=f"rule={rule}", scenario=["wait 0.5s", *steps], **options)
@@ -72,8 +72,8 @@ def test_the_call_follows_another_failure_of_the_audit():
 @pytest.mark.parametrize(
     ("rule", "steps", "revision"),
     [
-        pytest.param("local", crash_during("n2"), LATEST, id="it never worked"),
-        pytest.param("none", [*crash_during("n2"), *complete("n2")], LATEST, id="it has worked since"),
+        pytest.param("local", crash_during("n2"), CURRENT, id="it never worked"),
+        pytest.param("none", [*crash_during("n2"), *complete("n2")], CURRENT, id="it has worked since"),
         pytest.param("local", [*complete("n2"), *crash_during("n2")], 9, id="an earlier revision"),
     ],
 )

@@ -6,7 +6,7 @@ import tempfile
 import pytest
 
 from splitbrain.harness.cli import call
-from splitbrain.harness.definition.revisions import LATEST, find_first_revision
+from splitbrain.harness.definition.revisions import CURRENT, find_first_revision
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.stored_runs.artefact import first_signature
 from splitbrain.harness.testing.keywords import define_case
@@ -30,7 +30,7 @@ RESTART = ["wait 1s", "start kill on n2", "wait 0.5s"]
 def run_store(tmp_path_factory):
     def run(shape, adapter="Store", workload="register", **options):
         tuning = f"shape={shape},workload={workload}" if workload in WORKLOADS else f"shape={shape}"
-        usual = {"env": "sim", "nodes": 3, "seed": 1, "rate": 40, "time_limit": 0.1, "revision": LATEST}
+        usual = {"env": "sim", "nodes": 3, "seed": 1, "rate": 40, "time_limit": 0.1, "revision": CURRENT}
         options = usual | {"scenario": RESTART} | options
         test = define_case(system=f"{ADAPTERS}:{adapter}", workload=workload, tuning=tuning, **options)
         return run_case(test, tmp_path_factory.mktemp("run"))

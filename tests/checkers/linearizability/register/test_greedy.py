@@ -3,13 +3,13 @@
 from random import Random
 
 import pytest
-from support.samples.generated_histories import register_history as busy_register
 
 from splitbrain.checkers import Budget, Operation, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.register.greedy import GreedyLinearizer
 from splitbrain.checkers.linearizability.witness import replay
 from support.oracles.checker_oracle import register_history
+from support.samples.generated_histories import register_history as busy_register
 
 MODEL = models.cas_register(0)
 
