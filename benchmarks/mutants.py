@@ -1,7 +1,6 @@
 """How soon each seeded bug of the Raft service is found, by which check, and whether correct nodes pass the same tests.
 
     python benchmarks/mutants.py [--mutant R4 --mutant S2] [--patch FILE...] [--plain] [--rate mixed] [--seeds 60]
-                                 [--revision N]
 
 Runs each bug in the simulator, seed after seed until it is found, and then correct nodes with the same options: those
 that show it (`SCENARIOS`), or else plain `--nemesis all`, every second seed with random tuning. A patch is applied to a
@@ -30,7 +29,7 @@ from situations import MATTERS_TO, reached
 
 import splitbrain
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.definition import options, revisions
+from splitbrain.harness.definition import options
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -272,24 +271,13 @@ def hunts_of(chosen: argparse.Namespace) -> list[Hunt]:
         raise UsageError("--seeds, --jobs: must be 1 or more")
     bugs = [(mutant, None) for mutant in chosen.mutant or (() if chosen.patch else MUTANTS)]
     bugs += [(Path(patch).stem, patch) for patch in chosen.patch]
-    common = {"rate": chosen.rate, "time_limit": chosen.time_limit, "revision": chosen.revision}
+    common = {"rate": chosen.rate, "time_limit": chosen.time_limit}
     changed = {name: value for name, value in common.items() if value is not None}
     define_case(seed=1, **changed)
     return [
         Hunt(bug, {**(PLAIN if chosen.plain else options_of(bug)), **changed}, chosen.seeds, patch)
         for bug, patch in bugs
     ]
-
-
-def add_revision_option(parser: argparse.ArgumentParser) -> None:
-    """Add `--revision`. Without it the simulated Raft would get the first revision, which has no audit."""
-    parser.add_argument(
-        "--revision",
-        type=int,
-        choices=range(revisions.FIRST, revisions.CURRENT + 1),
-        default=revisions.CURRENT,
-        help="of all runs; the latest by default",
-    )
 
 
 def main() -> int:
@@ -302,7 +290,6 @@ def main() -> int:
         "--rate", type=options.parse_number_or_word, help="of all runs: operations per second, or mixed"
     )
     parser.add_argument("--time-limit", type=float, help="of all runs, in seconds")
-    add_revision_option(parser)
     parser.add_argument("--seeds", type=int, default=60, help="seeds to try for each bug")
     parser.add_argument("--sound", type=int, default=1, help="runs of correct nodes with the options of each bug")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="processes")

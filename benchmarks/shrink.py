@@ -53,7 +53,6 @@ def verified(shrunk: Row, store: Path) -> Row:
     faults, signature = test.schedule or (), shrunk["recorded_signature"]
     given: Row = {name: value for name, value in test.options().items() if not options.is_omitted(name, value)}
     given |= {"nemesis": "none", "seed": test.seed, "schedule": faults, "operations": test.operations}
-    given["revision"] = test.behaviour_revision
     del given["env"]
 
     def fails(**changes: object) -> bool:

@@ -8,7 +8,6 @@ import sys
 
 import pytest
 
-from splitbrain.harness.definition.revisions import CURRENT
 from support import ROOT
 
 BENCHMARKS = ROOT / "benchmarks"
@@ -48,10 +47,10 @@ def test_a_benchmark_runs(command, tmp_path):
 
 
 @pytest.mark.integration
-def test_false_alarms_are_counted_with_the_latest_revision():
+def test_the_count_of_false_alarms_names_each_inconclusive_run():
     # No event takes place in so short a run, and the benchmark prints the command of an inconclusive run.
     options = ["--seeds", "1", "--jobs", "1", "--time-limit", "0.1", "--nemesis", "events"]
     command = [sys.executable, BENCHMARKS / "false_alarms.py", *options]
     done = subprocess.run(command, capture_output=True, text=True, timeout=600)
     (inconclusive,) = json.loads(done.stdout)["unknown"]
-    assert f"--revision {CURRENT} " in inconclusive
+    assert inconclusive.endswith("--seed 1")

@@ -6,7 +6,6 @@ import sys
 
 import pytest
 
-from splitbrain.harness.definition.revisions import CURRENT, FIRST
 from splitbrain.raft_impl.mutants import MUTANTS
 from support import ROOT
 
@@ -14,9 +13,6 @@ SCOREBOARD = ROOT / "benchmarks" / "mutants.py"
 PATCHES = sorted(SCOREBOARD.with_name("patches").glob("*.patch"))
 SAMPLE = {"E13": "recovery", "E6": "invariants", "D7": "invariants", "S9": "invariants", "C1": "linearizable"}
 """Bugs that take little to show, and a check that finds each."""
-
-with_revisions = pytest.mark.parametrize("revision", [FIRST, CURRENT], ids=["first", "latest"])
-"""The simulated Raft gets the first revision by default, but only later revisions have an audit."""
 
 
 def scoreboard(*words, code=0):
@@ -26,16 +22,9 @@ def scoreboard(*words, code=0):
     return json.loads(done.stdout)
 
 
-@pytest.mark.parametrize(
-    "revision",
-    [
-        pytest.param(FIRST, id="first", marks=pytest.mark.slow),
-        pytest.param(CURRENT, id="latest", marks=pytest.mark.release),
-    ],
-)
-def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else(revision):
-    found = scoreboard(*(f"--mutant={mutant}" for mutant in SAMPLE), "--seeds", 6, "--revision", revision)
-    assert all(f"--revision {revision} " in row["command"] for row in found["mutants"])
+@pytest.mark.release
+def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else():
+    found = scoreboard(*(f"--mutant={mutant}" for mutant in SAMPLE), "--seeds", 6)
     assert all(SAMPLE[row["mutant"]] in row["checks"] for row in found["mutants"])
     assert found["sound"]["runs"] == len(SAMPLE)
     assert found["sound"]["unknown"] == []
@@ -46,20 +35,18 @@ def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else(revis
 @pytest.mark.slow
 @pytest.mark.rotated
 @pytest.mark.parametrize("family", sorted({mutant[0] for mutant in MUTANTS}))
-@with_revisions
-def test_every_mutant_is_still_found(family, revision):
+def test_every_mutant_is_still_found(family):
     wanted = [mutant for mutant in MUTANTS if mutant[0] == family and mutant not in SAMPLE]
     mutants = [f"--mutant={mutant}" for mutant in wanted]
-    found = scoreboard(*mutants, "--seeds", 30, "--sound", 0, "--revision", revision)
+    found = scoreboard(*mutants, "--seeds", 30, "--sound", 0)
     assert [row["mutant"] for row in found["mutants"] if row["checks"]] == wanted
 
 
 @pytest.mark.slow
 @pytest.mark.rotated
 @pytest.mark.parametrize("patch", PATCHES, ids=lambda patch: patch.stem)
-@with_revisions
-def test_every_patch_still_applies_and_is_found(patch, revision):
-    (found,) = scoreboard("--patch", patch, "--seeds", 60, "--sound", 0, "--revision", revision)["mutants"]
+def test_every_patch_still_applies_and_is_found(patch):
+    (found,) = scoreboard("--patch", patch, "--seeds", 60, "--sound", 0)["mutants"]
     assert found["checks"]
     assert "--nemesis all" not in found["command"], "give it options in SCENARIOS: without, it takes minutes"
 
@@ -79,4 +66,3 @@ def test_every_bug_has_options_that_show_it():
     """`--dry-run` prints them as commands, one for each bug."""
     done = subprocess.run([sys.executable, str(SCOREBOARD), "--dry-run"], capture_output=True, text=True, timeout=60)
     assert [line.split("--mutant ")[1].split()[0] for line in done.stdout.splitlines()] == list(MUTANTS)
-    assert all(f"--revision {CURRENT}" in line for line in done.stdout.splitlines())

@@ -46,7 +46,7 @@ from support.runs.gateway_runs import ADAPTER
 
 CELLS = [
     Cell(env="local", system="etcd", nodes=3, nemesis="explore"),
-    Cell(env="local", system="etcd", nodes=1, nemesis="explore", revision=10),
+    Cell(env="local", system="etcd", nodes=1, nemesis="explore"),
     Cell(env="sim", nodes=3, nemesis="explore", time_limit=30.0),
     Cell(env="sim", nodes=3, nemesis="kill", time_limit=30.0),
 ]
@@ -198,7 +198,6 @@ def test_a_short_campaign_begins_with_actions_and_has_every_profile(machine, see
     [
         {"time_limit_s": 30},
         {"axes": {"env": "sim", "system": "raft"}},
-        {"axes": {"revision": 10}},
         {"may_shorten": False},
         {"budget": {"wall_s": 100, "runs": 2}},
         {"budget": {"runs": 3}},

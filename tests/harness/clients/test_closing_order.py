@@ -3,7 +3,6 @@
 import pytest
 
 from splitbrain import simulate
-from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.environments.sim.programs import support
 from support import SUPPORT
 
@@ -12,7 +11,7 @@ from support import SUPPORT
 @pytest.mark.skipif(bool(support.why_unavailable()), reason="programs cannot be simulated here")
 @pytest.mark.parametrize("seed", [4, 6])
 def test_a_scattered_heap_gives_the_same_digest(seed):
-    options = {"nodes": 1, "concurrency": "30", "nemesis": "none", "rate": 50, "time_limit": 0.2, "revision": CURRENT}
+    options = {"nodes": 1, "concurrency": "30", "nemesis": "none", "rate": 50, "time_limit": 0.2}
     plain, scattered = (
         simulate(system=f"{SUPPORT}/defects/forgetful_store.py:{name}", seed=seed, **options).results.digest
         for name in ("Store", "ScattersItsHeap")

@@ -19,7 +19,6 @@ from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.testing.keywords import define_case
-from splitbrain.harness.testing.run import run_case
 from support.processes.local_commands import run_command
 
 
@@ -130,16 +129,6 @@ def test_nested_holds_a_node_for_seconds_after_the_restart_of_another():
     holds, crashes = run.results.faults[::2], run.results.faults[1::2]
     margins = [hold.end - crash.end for hold, crash in zip(holds, crashes, strict=True)]
     assert min(margins) < 1 < 3 < max(margins)
-
-
-@pytest.mark.integration
-def test_a_test_of_an_earlier_release_keeps_its_episodes(tmp_path):
-    test = explore(nemesis="explore:nested", system="raft", env="sim", time_limit=10.0, rate=10.0)
-    for revision, first_step in ((2, "wait up to 60s for an update"), (msgspec.UNSET, "wait 500ms")):
-        rounds = run_case(
-            msgspec.structs.replace(test, behaviour_revision=revision), tmp_path / str(revision)
-        ).results.rounds
-        assert {played.steps[0] for played in rounds} == {first_step}
 
 
 def test_options_of_the_user_win_even_at_their_default():
@@ -269,7 +258,7 @@ def test_nested_gets_its_episodes_on_real_nodes_unless_the_time_is_limited():
         return define_case(seed=1, **{"env": "local", "nemesis": "explore:nested", **keywords}).explore.nested_episodes
 
     assert count_episodes() == 15
-    assert count_episodes(time_limit=30) == count_episodes(env="sim") == count_episodes(revision=4) == 0
+    assert count_episodes(time_limit=30) == count_episodes(env="sim") == 0
     assert count_episodes(time_limit=30, nemesis="explore:nested:nested-episodes=4") == 4
 
 

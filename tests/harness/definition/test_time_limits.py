@@ -44,9 +44,7 @@ def test_each_action_gets_half_of_the_default_and_the_command_says_so(define_act
     assert define(Options(**options), seed, given=options) == test
 
 
-@pytest.mark.parametrize(
-    "options", [{"given": ["time_limit"]}, {"revision": 10}, {"env": "sim"}, {"nemesis": "explore:power"}]
-)
+@pytest.mark.parametrize("options", [{"given": ["time_limit"]}, {"env": "sim"}, {"nemesis": "explore:power"}])
 def test_other_runs_keep_their_time(define_actions, options):
     assert define_actions(4, **options).time_limit_s == 30
 
@@ -58,4 +56,3 @@ def test_the_longer_run_does_not_have_too_many_operations(define_actions):
 
 def test_the_first_calls_may_take_as_long_as_their_timeouts(define_actions):
     assert allow_first_tries_s(define_actions(3, timeout_s=1000)) > 3 * 1000
-    assert allow_first_tries_s(define_actions(3, revision=10)) == 0

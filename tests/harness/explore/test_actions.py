@@ -8,7 +8,7 @@ import pytest
 from splitbrain import Fault, simulate
 from splitbrain.harness.definition.builder import define, node_names
 from splitbrain.harness.definition.options import Options
-from splitbrain.harness.definition.profiles import ACTIONS, COMMON_PROFILES, Situation
+from splitbrain.harness.definition.profiles import ACTIONS, Situation
 from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore.actions import ActionTurns, list_items
@@ -55,10 +55,7 @@ def test_the_stop_of_a_custom_fault_is_an_action_if_the_fault_defines_one():
     assert [item for item in items if item.endswith(":stop")] == ["backup:stop"]
 
 
-def test_an_earlier_revision_keeps_its_profiles_and_faults():
-    earlier = [name for name in COMMON_PROFILES if name != ACTIONS]
-    assert [define_test(seed=seed, revision=4).profile for seed in range(1, 13)] == [*earlier, earlier[0]]
-    assert find_situation(define_test("redis", "all", revision=4)).actions == []
+def test_all_includes_the_actions_of_a_built_in_system():
     assert find_situation(define_test("redis", "all")).actions == ["rewrite-log"]
 
 

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.skipif(bool(support.why_unavailable()), reason="program
 
 
 def run(bug="none", **options):
-    defaults = {"system": SYSTEM, "seed": 1, "nodes": 2, "rate": 10, "time_limit": 0.1, "revision": 11}
+    defaults = {"system": SYSTEM, "seed": 1, "nodes": 2, "rate": 10, "time_limit": 0.1}
     return simulate(**{**defaults, "tuning": f"bug={bug}", **options}).results
 
 

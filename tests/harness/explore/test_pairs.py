@@ -130,12 +130,8 @@ def test_conditions_use_no_fault_that_is_excluded_or_limited(nemesis, expected):
     assert ("clock" in elections.select_layers(elections.system_class)) == ("clock" in expected)
 
 
-def test_earlier_revisions_keep_their_profiles_and_faults():
-    old, new = (Options(env="local", nodes=3, system="etcd", nemesis="explore", revision=each) for each in (10, 11))
-    tests = [define(old, seed) for seed in range(1, 13)]
-    assert [test.profile for test in tests] == list(profiles.COMMON_PROFILES)
-    assert not any(spec.name == "packets" for test in tests[:-1] for spec in test.nemesis)
-    assert define(new, 1).profile == "points-actions"
+def test_the_first_seed_sweeps_the_actions():
+    assert define(Options(env="local", nodes=3, system="etcd", nemesis="explore"), 1).profile == "points-actions"
 
 
 @pytest.mark.parametrize(

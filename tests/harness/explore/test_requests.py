@@ -112,12 +112,9 @@ def test_the_reply_to_a_read_is_not_counted_as_left():
     assert {row.point for row in rows} == {*list_points([COMMIT]), f"before {READ}"}
 
 
-@pytest.mark.parametrize(
-    ("nemesis", "revision", "has_requests"),
-    [("explore", 12, True), ("explore,-link", 12, False), ("explore", 11, False)],
-)
-def test_the_profile_and_the_proxy_need_the_fault_and_its_revision(nemesis, revision, has_requests):
-    options = Options(system=ADAPTER, env="local", nodes=3, nemesis=nemesis, revision=revision)
+@pytest.mark.parametrize(("nemesis", "has_requests"), [("explore", True), ("explore,-link", False)])
+def test_the_profile_and_the_proxy_need_the_fault(nemesis, has_requests):
+    options = Options(system=ADAPTER, env="local", nodes=3, nemesis=nemesis)
     tests = [define(options, seed) for seed in range(len(PROFILES))]
     assert (REQUESTS in {test.profile for test in tests}) == has_requests
     assert any(test.needs_link_layer for test in tests) == has_requests

@@ -3,7 +3,6 @@
 import pytest
 
 from splitbrain import simulate
-from splitbrain.harness.definition.revisions import CURRENT
 from support import SUPPORT
 
 
@@ -26,7 +25,6 @@ def test_a_step_gives_up_on_a_node_that_has_crashed(nodes, step):
         nodes=nodes,
         rate=20,
         recovery_timeout=2,
-        revision=CURRENT,
         scenario=["start poison on n1", "wait 1s", step],
     )
     assert run.verdict == "invalid"

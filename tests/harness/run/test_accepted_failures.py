@@ -6,7 +6,6 @@
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -19,7 +18,7 @@ pytestmark = [
 ]
 
 KILL = ["wait 1.5s", "start kill on n2", "wait 0.3s", "stop kill", "end workload", "wait 0.5s"]
-DEFAULTS = {"scenario": KILL, "nodes": 3, "time_limit": 0.1, "rate": 30, "seed": 1, "revision": CURRENT}
+DEFAULTS = {"scenario": KILL, "nodes": 3, "time_limit": 0.1, "rate": 30, "seed": 1}
 RANDOM_KILLS = {"scenario": None, "nemesis": "kill:all", "interval": 1, "time_limit": 2}
 
 
@@ -82,8 +81,6 @@ def test_a_known_bug_that_leaves_nothing_untried_passes_the_gate(run_store, know
         ("garbage-read", {"time_limit": 60}),  # the later rounds are not played
         slow("n2-deaf", {}),
         slow("unreadable-key", {}),
-        slow("n2-read-only", {"revision": 9}),
-        slow("garbage-read", {"revision": 9}),
     ],
 )
 def test_a_run_whose_failure_leaves_something_untried_is_no_evidence(run_store, known, options):
@@ -93,9 +90,3 @@ def test_a_run_whose_failure_leaves_something_untried_is_no_evidence(run_store, 
     decision = apply_gate(run, accepted=run)
     assert decision.verdict is Verdict.UNKNOWN
     assert run.results.untried[0] in decision.notices[0]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("known", ["n2-read-only", "n2-deaf", "n2-stays-down", "unreadable-key"])
-def test_a_known_bug_keeps_its_first_signature(run_store, known):
-    assert read_row(run_store(known)).signature == read_row(run_store(known, revision=9)).signature

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -75,7 +74,7 @@ def run_store(tmp_path):
     """Return a function that runs the store. Its keywords are the store's settings and the options of a run."""
 
     def run(workload="register", adapter="AilingStore", **keywords):
-        options = {**DEFAULTS, "revision": 4, "scenario": restart("n2"), **keywords}
+        options = {**DEFAULTS, "scenario": restart("n2"), **keywords}
         options["transactions"] = "registers" if workload == "rw-register" else "lists"
         settings = [f"{name}={options.pop(name)}" for name in ailing_server.SETTINGS if name in options]
         system = f"{ADAPTERS}:{adapter}"
@@ -193,7 +192,7 @@ def test_a_node_that_need_not_serve_but_refuses_its_old_keys_is_unconfirmed(run_
 
 @pytest.mark.integration
 def test_a_later_round_keeps_the_warning_of_an_earlier_round(tmp_path):
-    options = {**DEFAULTS, "revision": CURRENT, "scenario": restart("n2"), "time_limit": 6}
+    options = {**DEFAULTS, "scenario": restart("n2"), "time_limit": 6}
     run = run_case(
         define_case(system=f"{ADAPTERS.with_name('forgetful_store.py')}:RefusesForAWhile", **options), tmp_path
     )
@@ -254,9 +253,8 @@ def test_a_custom_workload_keeps_its_operations_and_is_unconfirmed(run_store, tm
 # -- a cluster must do again what it did before
 
 
-@pytest.mark.parametrize("revision", [3, 4])
-def test_a_single_node_that_stays_read_only_has_not_recovered(run_store, revision):
-    run = run_store(ailment="read-only", nodes=1, rate=10, scenario=restart("n1"), revision=revision)
+def test_a_single_node_that_stays_read_only_has_not_recovered(run_store):
+    run = run_store(ailment="read-only", nodes=1, rate=10, scenario=restart("n1"))
     assert_struck(run, "read-only", "n1")
     assert_probe_failed(run, "write")
     assert_error_quoted(run, "read-only")
@@ -429,9 +427,11 @@ def test_nodes_that_served_only_while_they_led_need_not_serve(run_store, adapter
 
 @pytest.mark.integration
 @pytest.mark.parametrize("nodes", sweep([2, 3]))
-def test_a_roll_call_allows_for_a_leader_that_has_moved(run_store, nodes):
-    run = run_store(roles="moving-leader", nodes=nodes, scenario=restart("n1"), revision=3)
-    writes = [event for event in list_before_faults(run) if event.type == "ok" and event.f == "write"]
+def test_a_roll_call_allows_for_a_leader_that_has_moved(run_store, nodes, tmp_path):
+    path = tmp_path / "tally.py"
+    path.write_text(CUSTOM_WORKLOAD)
+    run = run_store(str(path), roles="moving-leader", nodes=nodes, scenario=restart("n1"))
+    writes = [event for event in list_before_faults(run) if event.type == "ok" and event.f == "add"]
     assert len({find_node(run, event) for event in writes}) == nodes
     assert run.results.checks["recovery"].verdict == "valid", run.reason
 

@@ -22,7 +22,6 @@ DEFAULTS = {
     "rate": 40,
     "time_limit": 1,
     "recovery_timeout": 5,
-    "revision": 5,
     "workload": "eventual-register",
     "scenario": ["wait 1s", "start kill on n3", "stop kill"],
 }
@@ -78,17 +77,9 @@ def test_the_last_phase_finds_what_the_only_round_was_too_early_for():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "options", [{}, {"revision": 6}, {"revision": 6, "scenario": None, "nemesis": "none"}], ids=["5", "6", "no faults"]
-)
+@pytest.mark.parametrize("options", [{}, {"scenario": None, "nemesis": "none"}], ids=["a kill", "no faults"])
 def test_a_replica_without_final_reads_is_not_known_to_agree(options):
     assert run_store("FallsSilent", **options).results.checks["recovery"].verdict == "unknown"
-
-
-@pytest.mark.slow
-def test_earlier_revisions_wait_in_each_round():
-    [played] = run_store("Eventual", workload="set", revision=4).results.rounds
-    assert played.end - played.begin > CONVERGENCE_S
 
 
 @pytest.mark.slow

@@ -14,7 +14,6 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.checks.findings import MISSING_DATA_RULE
 from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, LEADER, MET, NOT_TRIED, READS, RESTART
 from splitbrain.harness.checks.points import find_last_hit
-from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.environments.points import Point
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
@@ -40,7 +39,7 @@ ADAPTERS = Path(__file__).parents[2] / "support" / "defects" / "forwarding_store
 STORE = f"{ADAPTERS}:ForwardingStore"
 SETTINGS = ("defect", "victim", "witness", "reads", "shows", "onset", "pace")
 NODES = ("n1", "n2", "n3")
-DEFAULTS = {"seed": 1, "nodes": 3, "rate": 50, "time_limit": 0.1, "recovery_timeout": 20, "revision": CURRENT}
+DEFAULTS = {"seed": 1, "nodes": 3, "rate": 50, "time_limit": 0.1, "recovery_timeout": 20}
 
 
 @pytest.fixture
@@ -125,13 +124,6 @@ def test_damage_to_one_copy_is_found(run_store, adapter, defect, victim):
     assert_struck(run, defect, victim)
     [restart] = [row for row in run.results.faults if row.is_closing and row.fault == "restart"]
     assert (run.results.checks["linearizable"].failures[0].period.end_s > restart.begin) == (defect == "disk")
-
-
-@pytest.mark.slow
-def test_an_earlier_revision_does_not_look(run_store):
-    run = run_store(defect="memory", revision=5)
-    run.assert_valid()
-    assert not list_closing(run)
 
 
 @pytest.mark.parametrize("defect", sweep(["no-start", "refuses-all"], few=1))
@@ -388,7 +380,7 @@ def test_the_look_follows_a_failed_round_but_a_replay_of_its_scenario_needs_none
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("options", [{"revision": 9}, {"look_for": "linearizable"}, {"workload": "set"}])
+@pytest.mark.parametrize("options", [{"look_for": "linearizable"}, {"workload": "set"}])
 def test_nothing_follows_a_failed_round_if_that_is_not_wanted_or_could_undo_the_failure(run_store, options):
     run = run_store(defect="memory", victim="n1", **options)
     assert_failed(run, "linearizable")
@@ -397,13 +389,12 @@ def test_nothing_follows_a_failed_round_if_that_is_not_wanted_or_could_undo_the_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("revision", "looks"), [(9, False), (CURRENT, True)])
-def test_the_look_follows_a_violation_under_random_faults_or_counts_as_untried(run_store, revision, looks):
-    options = {"nemesis": "restart:all", "time_limit": 3, "closing_faults": "transfer", "revision": revision}
+def test_the_look_follows_a_violation_under_random_faults(run_store):
+    options = {"nemesis": "restart:all", "time_limit": 3, "closing_faults": "transfer"}
     run = run_store(defect="memory", victim="n1", **options)
     assert_failed(run, "linearizable")
-    assert bool(list_closing(run)) == looks
-    assert bool(run.results.untried) != looks
+    assert list_closing(run)
+    assert not run.results.untried
 
 
 @pytest.mark.slow
@@ -433,12 +424,9 @@ def test_only_the_last_examination_updates_old_keys(run_store, spared, options):
     assert not last
 
 
-def test_the_option_needs_known_faults_and_its_revision():
+def test_the_option_needs_known_faults():
     with pytest.raises(UsageError, match="--closing-faults"):
         define_case(seed=1, closing_faults="wipe")
-    with pytest.raises(UsageError, match="--closing-faults"):
-        define_case(seed=1, closing_faults="restart", revision=5)
-    assert define_case(seed=1, closing_faults="restart").behaviour.reads_every_copy
 
 
 # -- the bounds
@@ -471,7 +459,7 @@ def test_the_keys_at_the_ends_and_around_faults_come_first():
 
 @pytest.mark.parametrize("seed", sweep(range(1, 13), few=1))
 def test_the_built_in_raft_passes(seed):
-    run = simulate(seed=seed, nemesis="explore", time_limit=5, revision=CURRENT)
+    run = simulate(seed=seed, nemesis="explore", time_limit=5)
     run.assert_valid()
     assert bool(list_closing(run)) == (run.results.profile != "load")
 

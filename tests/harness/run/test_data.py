@@ -6,7 +6,6 @@ import tempfile
 
 import pytest
 
-from splitbrain import simulate
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments.sim.programs import support
@@ -19,8 +18,7 @@ pytestmark = pytest.mark.skipif(bool(support.why_unavailable()), reason="program
 
 ADAPTERS = SUPPORT / "toys" / "deleting_store.py"
 RESTART = ["wait 1500ms", "start kill on n1", "stop kill", "wait 200ms"]
-DEFAULTS = {"seed": 1, "nodes": 1, "rate": 100, "time_limit": 1, "revision": 5, "scenario": RESTART}
-WITHOUT_REVISION = {"nodes": 1, "rate": 100, "time_limit": 1, "workload": "register"}
+DEFAULTS = {"seed": 1, "nodes": 1, "rate": 100, "time_limit": 1, "scenario": RESTART}
 REPLICATED = {"adapter": "Eventual", "nodes": 3, "scenario": None, "time_limit": 3, "interval": 1}
 
 
@@ -77,11 +75,11 @@ def test_each_kind_of_damage_has_its_signature(run_store, workload, bug, rule):
 
 
 @pytest.mark.integration
-def test_a_client_that_forwards_every_name_keeps_its_history(run_store):
+def test_a_client_that_forwards_every_name_gets_no_deletes(run_store):
     run = run_store("register", "revives", "Old")
     assert run.verdict == "valid", run.reason
     assert set(run.results.omissions) == {"deletes", "sizes", "actions"}
-    assert run.results.digest == run_store("register", "revives", "Old", revision=4).results.digest
+    assert not list_deletes(run)
 
 
 @pytest.mark.integration
@@ -98,36 +96,9 @@ def test_a_run_warns_if_no_large_value_is_accepted(run_store):
     assert "sizes" in run.results.warnings
 
 
-@pytest.mark.integration
-@pytest.mark.splitbrain(
-    system=f"{ADAPTERS}:Small", tuning="bug=revives", scenario=RESTART, seeds=[1], **WITHOUT_REVISION
-)
-def test_the_marker_uses_the_deletes_of_a_client(splitbrain_run):
-    assert find_rule(splitbrain_run) == AnomalyName.RESURRECTED_VALUE
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize(("adapter", "revision"), [("Small", 5), ("Old", 3)])
-def test_the_default_revision_of_a_simulation_depends_on_whether_its_client_can_delete(adapter, revision):
-    options = {"system": f"{ADAPTERS}:{adapter}", "seed": 1, "scenario": RESTART, **WITHOUT_REVISION}
-    assert simulate(**options).events == simulate(**options, revision=revision).events
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("is_in_file", [False, True])
-def test_a_stated_revision_is_kept_with_a_warning_if_it_has_no_deletes(tmp_path, is_in_file):
-    file = tmp_path / "steps.toml"
-    file.write_text(f"steps = {json.dumps(RESTART)}\nrevision = 3")
-    stated = {"scenario": file} if is_in_file else {"scenario": RESTART, "revision": 3}
-    run = simulate(system=f"{ADAPTERS}:Small", seed=1, **stated, **WITHOUT_REVISION)
-    assert not list_deletes(run)
-    assert "deletes" in run.results.warnings
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("options", [{"adapter": "OptedOut"}, {"revision": 4}])
-def test_nothing_is_deleted_if_the_adapter_opts_out_or_the_run_is_old(run_store, options):
-    run = run_store("register", "revives", **options)
+def test_nothing_is_deleted_if_the_adapter_opts_out(run_store):
+    run = run_store("register", "revives", "OptedOut")
     assert run.verdict == "valid", run.reason
     assert not list_deletes(run)
 

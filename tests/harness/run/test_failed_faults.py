@@ -3,7 +3,6 @@
 import pytest
 
 from splitbrain import simulate
-from splitbrain.harness.definition.revisions import CURRENT
 from support import SUPPORT
 
 pytestmark = pytest.mark.integration
@@ -23,9 +22,9 @@ def compact_under(fault, node):
     return [f"start {fault} on {node}", start, "wait 2s", f"stop {fault}", "stop compact", "wait 1s"]
 
 
-def play(rule, *steps, adapter="Store", revision=CURRENT):
+def play(rule, *steps, adapter="Store"):
     system = f"{SUPPORT / 'toys' / 'compacting_store.py'}:{adapter}"
-    options = {"seed": 1, "nodes": 3, "rate": 30, "time_limit": 0.1, "revision": revision}
+    options = {"seed": 1, "nodes": 3, "rate": 30, "time_limit": 0.1}
     return simulate(system=system, tuning=f"rule={rule}", scenario=["wait 0.5s", *steps], **options)
 
 
@@ -70,15 +69,14 @@ def test_the_call_follows_another_failure_of_the_audit():
 
 
 @pytest.mark.parametrize(
-    ("rule", "steps", "revision"),
+    ("rule", "steps"),
     [
-        pytest.param("local", crash_during("n2"), CURRENT, id="it never worked"),
-        pytest.param("none", [*crash_during("n2"), *complete("n2")], CURRENT, id="it has worked since"),
-        pytest.param("local", [*complete("n2"), *crash_during("n2")], 9, id="an earlier revision"),
+        pytest.param("local", crash_during("n2"), id="it never worked"),
+        pytest.param("none", [*crash_during("n2"), *complete("n2")], id="it has worked since"),
     ],
 )
-def test_no_other_action_is_called_again(rule, steps, revision):
-    run = play(rule, *steps, revision=revision)
+def test_no_other_action_is_called_again(rule, steps):
+    run = play(rule, *steps)
     assert run.verdict == "valid"
     assert not any(row.is_repeat for row in run.results.faults)
 

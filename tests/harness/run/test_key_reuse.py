@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
-from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.run.operations.keys import KeyScope
@@ -166,7 +165,7 @@ def test_streams_stay_on_their_key():
 
 
 def create_scope(max_keys, workload="register", **options):
-    test = define(Options(env="sim", workload=workload, revision=CURRENT, **options), 1)
+    test = define(Options(env="sim", workload=workload, **options), 1)
     environment = SimpleNamespace(origin=None, may_have_old_data=False)
     recorder = SimpleNamespace(peek=lambda first=0: [])
     return KeyScope(test, environment, test.new_workload(), recorder, max_keys)

@@ -2,11 +2,11 @@
 
 import json
 import tempfile
+from itertools import takewhile
 
 import pytest
 
 from splitbrain.harness.cli import call
-from splitbrain.harness.definition.revisions import CURRENT, find_first_revision
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.stored_runs.artefact import first_signature
 from splitbrain.harness.testing.keywords import define_case
@@ -21,7 +21,8 @@ pytestmark = [
 ]
 
 ADAPTERS = SUPPORT / "defects" / "lazy_store.py"
-WITHOUT_UPDATES = find_first_revision(lambda behaviour: behaviour.updates_during_catch_up) - 1
+UNAUDITED = f"{ADAPTERS}:Unaudited"
+"""The control: splitbrain cannot send updates of its own in a custom workload."""
 RESTART = ["wait 1s", "start kill on n2", "wait 0.5s"]
 """The heal restarts the node, so that no update of the workload reaches it."""
 
@@ -30,7 +31,7 @@ RESTART = ["wait 1s", "start kill on n2", "wait 0.5s"]
 def run_store(tmp_path_factory):
     def run(shape, adapter="Store", workload="register", **options):
         tuning = f"shape={shape},workload={workload}" if workload in WORKLOADS else f"shape={shape}"
-        usual = {"env": "sim", "nodes": 3, "seed": 1, "rate": 40, "time_limit": 0.1, "revision": CURRENT}
+        usual = {"env": "sim", "nodes": 3, "seed": 1, "rate": 40, "time_limit": 0.1}
         options = usual | {"scenario": RESTART} | options
         test = define_case(system=f"{ADAPTERS}:{adapter}", workload=workload, tuning=tuning, **options)
         return run_case(test, tmp_path_factory.mktemp("run"))
@@ -38,14 +39,16 @@ def run_store(tmp_path_factory):
     return run
 
 
-def list_updates_after_heal(run):
+def list_catch_up_updates(run):
+    """Return the writes between the heal and the first read, with which the audit or the final reads begin."""
     healed_ns = max(event.time for event in run.events if event.process == "nemesis")
-    return [event for event in run.events if event.time > healed_ns and (event.type, event.f) == ("invoke", "write")]
+    invocations = (event for event in run.events if event.time > healed_ns and event.type == "invoke")
+    return list(takewhile(lambda event: event.f == "write", invocations))
 
 
 @pytest.mark.parametrize("shape", sweep(["pushed", "batched", "trailing"], few=1))
 def test_a_follower_that_needs_updates_gets_them(run_store, shape):
-    assert run_store(shape, revision=WITHOUT_UPDATES).verdict == "invalid"
+    assert run_store(shape, workload=UNAUDITED).verdict == "invalid"
     run_store(shape).assert_valid()
 
 
@@ -59,17 +62,17 @@ def test_the_updates_suit_every_workload(run_store, workload):
 def test_a_follower_that_catches_up_by_itself_gets_no_update(run_store, shape):
     run = run_store(shape)
     run.assert_valid()
-    assert run.events == run_store(shape, revision=WITHOUT_UPDATES).events
+    assert not list_catch_up_updates(run)
 
 
-def test_a_stuck_follower_fails_as_before_after_a_few_updates_of_new_keys(run_store):
-    before = run_store("stuck", revision=WITHOUT_UPDATES)
+def test_a_stuck_follower_fails_after_a_few_updates_of_new_keys(run_store):
     run = run_store("stuck")
-    assert (run.verdict, first_signature(run.results)) == ("invalid", first_signature(before.results))
+    assert run.verdict == "invalid"
+    assert first_signature(run.results) == first_signature(run_store("stuck", workload=UNAUDITED).results)
 
-    count = len(list_updates_after_heal(run)) - len(list_updates_after_heal(before))
-    assert 1 < count < 20
-    for update in list_updates_after_heal(run)[:count]:
+    updates = list_catch_up_updates(run)
+    assert 1 < len(updates) < 20
+    for update in updates:
         first, _, *later = (event for event in run.events if event.key == update.key)
         assert first == update
         assert any((event.type, event.f, event.value) == ("ok", "read", update.value) for event in later)
@@ -85,12 +88,11 @@ def test_a_quota_keeps_a_key_for_the_updates_of_all_rounds(run_store, workload):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("adapter", "workload"), [("Keys1", "register"), ("Store", f"{ADAPTERS}:Unaudited")])
-def test_a_run_that_cannot_send_updates_says_so_and_keeps_its_signature(run_store, adapter, workload):
-    before = run_store("pushed", adapter, workload, revision=WITHOUT_UPDATES)
+@pytest.mark.parametrize(("adapter", "workload"), [("Keys1", "register"), ("Store", UNAUDITED)])
+def test_a_run_that_cannot_send_updates_fails_like_a_stuck_follower(run_store, adapter, workload):
     run = run_store("pushed", adapter, workload)
-    assert (run.events, first_signature(run.results)) == (before.events, first_signature(before.results))
-    assert len(run.reason) > len(before.reason)
+    assert not list_catch_up_updates(run)
+    assert first_signature(run.results) == first_signature(run_store("stuck").results)
 
 
 @pytest.mark.slow

@@ -4,13 +4,12 @@ import json
 import tempfile
 
 import pytest
-from splitbrain.harness.definition.default_revision import SeedSource
 
 from splitbrain import System, simulate
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.testing.keywords import define_case, parse_case
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import SUPPORT
 
@@ -46,12 +45,6 @@ def test_a_wrong_declaration_is_named_in_one_line(attributes):
         type("Mine", (System,), attributes)
 
 
-@pytest.mark.parametrize("name", ["Keys5", "Standby", "Raft5"])
-def test_a_pinned_seed_gets_the_revision_that_respects_the_declarations(name):
-    case = parse_case(SeedSource.PINNED, seed=1, env="sim", system=f"{ADAPTERS}:{name}")
-    assert case.test.revision_number == 6
-
-
 @pytest.mark.integration
 @pytest.mark.parametrize("workload", ["cas-register", "lock", "queue"])
 def test_rounds_share_a_few_keys(workload):
@@ -83,7 +76,6 @@ def test_a_bank_has_no_more_accounts_than_keys():
     run = run_adapter("Raft2", workload="bank", nemesis="kill")
     run.assert_valid()
     assert len({account for event in run.events if event.f == "transfer" for account in event.value[:2]}) == 2
-    assert "max_keys" in run_adapter("Raft2", workload="bank", nemesis="none", revision=5).results.warnings
     with pytest.raises(UsageError, match="max_keys"):
         run_adapter("Raft1", workload="bank")
 
@@ -145,16 +137,9 @@ def test_the_survey_spreads_a_few_keys_over_the_shards():
 
 @needs_programs
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("name", "options", "topic"),
-    [
-        ("Unenforced", {"revision": 5}, "max_keys"),
-        ("Unenforced", {"workload": f"{SUPPORT}/defects/eventual_workloads.py:Unaudited", "rate": 100}, "max_keys"),
-        ("Standby", {"revision": 5}, "may_rejoin_as_standby"),
-    ],
-)
-def test_a_declaration_without_effect_causes_a_warning(name, options, topic):
-    assert topic in run_adapter(name, nemesis="none", **options).results.warnings
+def test_a_custom_workload_that_exceeds_the_quota_causes_a_warning():
+    workload = f"{SUPPORT}/defects/eventual_workloads.py:Unaudited"
+    assert "max_keys" in run_adapter("Unenforced", nemesis="none", workload=workload, rate=100).results.warnings
 
 
 @needs_programs

@@ -124,7 +124,7 @@ def test_explicit_operations_keep_their_keys_and_times():
 
 
 @pytest.mark.parametrize(
-    "options", [{"workload": "bank"}, {"workload": "unique-ids"}, {"revision": 4}, {"preload": -1}, {"preload": 1.5}]
+    "options", [{"workload": "bank"}, {"workload": "unique-ids"}, {"preload": -1}, {"preload": 1.5}]
 )
 def test_an_impossible_preload_is_refused(options):
     with pytest.raises(UsageError, match="preload"):
@@ -152,7 +152,7 @@ def test_each_profile_with_points_preloads_once_in_four_runs():
     assert count_preloads("explore:points-service", 8) == {profiles.SERVICE: 2}
 
 
-@pytest.mark.parametrize("options", [{"preload": 0}, {"preload": 5}, {"workload": "bank"}, {"revision": 4}])
+@pytest.mark.parametrize("options", [{"preload": 0}, {"preload": 5}, {"workload": "bank"}])
 def test_no_profile_preloads_against_the_test(options):
     assert not count_preloads("explore:points-service", 4, **options)
 

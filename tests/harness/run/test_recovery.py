@@ -190,8 +190,10 @@ def test_the_retries_of_a_refused_kind_spare_a_key_that_lacks_a_write(run_store)
 
 
 @pytest.mark.slow
-def test_a_run_that_overwrites_a_lagging_key_is_not_fully_checked(run_store):
-    outcome = run_store(f"{LOSS_BESIDE_REFUSALS} revision=9")  # this revision does not spare such keys
+def test_a_run_that_overwrites_a_lagging_key_is_not_fully_checked(tmp_path, monkeypatch):
+    # The audit spares such a key unless all old keys lag.
+    monkeypatch.setattr("splitbrain.harness.run.recovery.kinds._OfKind._select_caught_up", lambda self, keys: [])
+    outcome = play(Case.parse(LOSS_BESIDE_REFUSALS), tmp_path)
     [overwritten] = list_overwritten_lag(outcome)
     assert overwritten.evidence.key in {access.key for access in outcome.taken["oldest-lost"]}
     [warning] = [each for each in outcome.run.results.warning_details if overwritten.problem in each.message]
@@ -416,10 +418,8 @@ def test_a_replica_must_read_the_keys_of_a_workload_with_streams(run_store, work
     assert find_failure(outcome, READS).nodes == (VICTIM,)
 
 
-def test_a_deaf_node_keeps_the_signature_that_baselines_know(run_store):
-    earlier = find_check(run_store(f"{DEAD_REPLICA} revision=5")).identity
-    assert DEAF_NODE_RULE in earlier.rule
-    assert find_check(run_store(DEAD_REPLICA)).identity == earlier
+def test_a_deaf_node_has_one_signature_for_all_kinds_of_operation(run_store):
+    assert DEAF_NODE_RULE in find_check(run_store(DEAD_REPLICA)).identity.rule
 
 
 # -- eventual consistency

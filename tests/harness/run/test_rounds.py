@@ -11,7 +11,6 @@ from splitbrain import simulate
 from splitbrain.harness.checks import coverage
 from splitbrain.harness.checks.coverage import count_overlaps
 from splitbrain.harness.cli import call
-from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -178,5 +177,5 @@ def test_a_step_can_wait_for_a_log_line(pattern, verdict, tmp_path):
 def test_writers_need_not_compete_in_rounds_that_give_each_key_one_update(workload, period, expected, monkeypatch):
     monkeypatch.setattr("splitbrain.harness.run.rounds.scripted._EXCEPTION_PERIOD", period)
     monkeypatch.setattr(coverage, "count_overlaps", lambda *arguments: (count_overlaps(*arguments)[0], 0))
-    run = play(["wait 15s", "start pause on follower"], workload=workload, revision=CURRENT)
+    run = play(["wait 15s", "start pause on follower"], workload=workload)
     assert run.results.checks["stats"].verdict == expected

@@ -112,7 +112,7 @@ def test_the_last_name_that_a_watched_directory_got_rests_after_a_change():
 @pytest.mark.parametrize("name", ["queue", "total-queue", "lock"])
 def test_every_node_is_asked_about_a_key_that_cannot_be_read(name):
     options = {"nodes": 3, "nemesis": "kill", "interval": 1, "time_limit": 2, "rate": 30}
-    run = simulate(seed=1, workload=name, revision=4, **options)
+    run = simulate(seed=1, workload=name, **options)
     run.assert_valid()
     faults = [event.index for event in run.events if event.process == "nemesis"]
     stored = {event.key for event in run.events[: faults[0]] if event.type == "ok"}

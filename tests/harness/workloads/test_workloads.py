@@ -165,13 +165,6 @@ def test_a_few_clients_all_write(workers):
     assert pace.group - pace.readers >= min(workers, 2)
 
 
-def test_tests_of_older_versions_repeat_what_they_did():
-    """As their artefacts have no number of writers."""
-    old = Pace(10, nodes=3, rate=1.0, writers=0)
-    assert (old.group, old.readers) == (6, 3)
-    assert (Pace(2, 1, 1.0, writers=0).group, Pace(2, 1, 1.0, writers=0).readers) == (2, 1)
-
-
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_updates_compete_in_every_workload_however_fast_the_system_is(name, simulate):
     """Here each operation takes a millisecond, and there is one in 50 ms."""

@@ -23,7 +23,6 @@ from random import Random
 
 from splitbrain.harness.checks import obligations
 from splitbrain.harness.checks.audit import AUDIT
-from splitbrain.harness.definition.revisions import CURRENT
 from splitbrain.harness.run.recovery.audit import LATE_UPDATES
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import Run, run_case
@@ -114,7 +113,6 @@ class Case:
     concurrency: int = 6
     seed: int = 1
     has_one_error: bool = True
-    revision: int = CURRENT
     preload: int = 0
 
     def __str__(self):
@@ -236,7 +234,6 @@ def run_steps(case, steps, directory):
         rate=case.rate,
         concurrency=str(case.concurrency),
         seed=case.seed,
-        revision=case.revision,
         preload=case.preload or None,
     )
     return run_case(test, directory)

@@ -112,17 +112,6 @@ def test_a_worker_that_is_killed_changes_no_verdict(cluster, tmp_path):
     ]
 
 
-@pytest.mark.slow
-def test_each_run_gets_the_revision_of_its_cell(cluster, tmp_path):
-    address, _ = cluster
-    options = (*SHORT, "--revision", "none,4", "--seeds", "1", "--keep", "all", "--store", tmp_path / "dask")
-    process = started("campaign", *options, "--engine", "dask", "--scheduler", address)
-    _, err = process.communicate(timeout=DEADLINE_S)
-    assert process.returncode == 0, err
-    tests = sorted(the_campaign(tmp_path / "dask").glob("0*/test.json"))
-    assert [json.loads(test.read_text()).get("revision") for test in tests] == [None, 4]
-
-
 @pytest.fixture
 def run_on_worker(tmp_path, monkeypatch):
     """Return a function that executes one task as a worker does, and returns what the worker sends home."""
