@@ -11,11 +11,9 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 
 class BuildHook(BuildHookInterface):
-    """Compiles the kernels, and adds `harness/VERSION` and `splitbrain.pth`.
+    """Compiles the kernels, and adds `harness/VERSION`.
 
-    An editable installation gets its kernels in the checkout, and neither file. It asks git for its version, since its
-    commit changes. It also lacks the directory that `splitbrain.pth` names, which Python 3.15 would report at every
-    start.
+    An editable installation gets its kernels in the checkout. It asks git for its version, since its commit changes.
     """
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
@@ -32,4 +30,3 @@ class BuildHook(BuildHookInterface):
             build_data.update(pure_python=False, tag=f"cp311-abi3-{platform}")
         (directory / "VERSION").write_text(self.metadata.version)
         include[str(directory / "VERSION")] = "splitbrain/harness/VERSION"
-        include[str(Path(self.root, "src", "splitbrain.pth"))] = "splitbrain.pth"

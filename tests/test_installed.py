@@ -77,8 +77,7 @@ def repository(tmp_path) -> Path:
 @pytest.mark.integration
 def test_the_wheel_installs_one_package(site):
     names = {path.name for path in site.iterdir() if path.name != "bin"}
-    assert names == {"splitbrain", "splitbrain.pth", next(name for name in names if name.endswith(".dist-info"))}
-    assert (site / "splitbrain.pth").read_text() == "splitbrain/old\n", "a place to look, and no code"
+    assert names == {"splitbrain", next(name for name in names if name.endswith(".dist-info"))}
 
 
 @pytest.mark.slow
@@ -98,23 +97,6 @@ def test_the_wheel_has_the_templates_of_init(site, tmp_path):
     assert len([path for path in tmp_path.rglob("*") if path.is_file()]) == 4
 
 
-# -- programs of the first version, whose packages were `checkers`, `harness` and `raft_impl` -------------------------
-
-OLD_PROGRAM = """
-import checkers.history
-from checkers import Operation, check, models
-from checkers.models import Illegal
-from harness.testing import FaultWindow, assert_linearizable, simulate
-from harness.testing.strategies import schedules
-from raft_impl.client import Client
-import splitbrain
-
-assert checkers.history.Operation is Operation is splitbrain.Operation
-read = Operation(f="read", result=1, call_time=0, return_time=1)
-assert check([read], models.register(initial=1)).verdict == "valid"
-"""
-
-
 @pytest.fixture(scope="module")
 def python(site, tmp_path_factory) -> Path:
     """Return an interpreter for which the wheel is installed, and everything that it needs."""
@@ -124,40 +106,6 @@ def python(site, tmp_path_factory) -> Path:
     shutil.copytree(site, packages, dirs_exist_ok=True)
     (packages / "others.pth").write_text(sysconfig.get_path("purelib"))
     return directory / "bin" / "python"
-
-
-def run_program(python: Path, program: str, directory: Path) -> str:
-    (directory / "program.py").write_text(program)
-    command = [python, "-W", "always::DeprecationWarning", "program.py"]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=100, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stderr
-
-
-@pytest.mark.slow
-def test_an_old_program_runs_and_is_told_the_new_names(python, tmp_path):
-    said = run_program(python, OLD_PROGRAM, tmp_path)
-    assert "program.py:3: DeprecationWarning: checkers.check is now splitbrain.check" in said
-    assert "program.py:5: DeprecationWarning: harness.testing is now splitbrain" in said
-    assert "--peer" in run(python, "-m", "raft_impl", "--help", cwd=tmp_path)
-
-
-@pytest.mark.integration
-def test_a_folder_without_a_package_hides_nothing_and_is_not_hidden(python, tmp_path):
-    for name in ("harness", "checkers"):
-        (tmp_path / name).mkdir()
-    (tmp_path / "harness" / "tool.py").write_text("OWNER = 'user'")
-    program = "from harness import tool\nimport harness.tool\nassert tool.OWNER == harness.tool.OWNER == 'user'\n"
-    assert "Deprecation" not in run_program(python, program, tmp_path)
-    run_program(python, program + OLD_PROGRAM, tmp_path)
-
-
-@pytest.mark.integration
-def test_a_package_that_a_program_adds_to_the_end_of_the_path_is_found(python, tmp_path):
-    (tmp_path / "lib" / "harness").mkdir(parents=True)
-    (tmp_path / "lib" / "harness" / "__init__.py").write_text("OWNER = 'user'")
-    program = "import sys\nsys.path.append('lib')\nimport harness\nassert harness.OWNER == 'user'\n"
-    assert "Deprecation" not in run_program(python, program, tmp_path)
 
 
 @pytest.mark.slow
@@ -171,12 +119,7 @@ from splitbrain.strategies import schedules
 
 assert generators is splitbrain.harness.generator and generators.Mix is Mix
 """
-    assert "Deprecation" not in run_program(python, program, tmp_path)
-    moved = "from splitbrain.checkers.model import Model\nfrom splitbrain.harness.interpreter import Completion\n"
-    moved += "import splitbrain\nassert Model is splitbrain.Model and Completion is splitbrain.Completion\n"
-    assert "splitbrain.checkers.model is now" in run_program(python, moved, tmp_path)
-    said = run_program(python, moved.replace("from splitbrain.", "from "), tmp_path)
-    assert "checkers.model is now splitbrain.checkers.models.model" in said
+    run(python, "-W", "error", "-c", program, cwd=tmp_path)
 
 
 @pytest.mark.slow

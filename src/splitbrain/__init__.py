@@ -11,13 +11,10 @@
 The names in `__all__` are the public API, described in docs/api.md. Everything else may change without notice.
 """
 
-import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from importlib.machinery import ModuleSpec
-
     from splitbrain import generators as generators
     from splitbrain import models as models
     from splitbrain import strategies as strategies
@@ -116,18 +113,3 @@ def __getattr__(name: str) -> object:
 
 def __dir__() -> list[str]:
     return __all__
-
-
-class _OldNameFinder:
-    """An import finder for modules that had other names in earlier versions. It is last on `sys.meta_path`."""
-
-    @staticmethod
-    def find_spec(name: str, path: object = None, target: object = None) -> "ModuleSpec | None":
-        if name.partition(".")[0] not in ("splitbrain", "checkers", "harness", "raft_impl"):
-            return None
-        from splitbrain.old_names import find_alias_spec
-
-        return find_alias_spec(name)
-
-
-sys.meta_path.append(_OldNameFinder)

@@ -51,7 +51,6 @@ def read_splitbrain() -> Files:
         paths += [Path(parent, name) for name in names]
     files = dict(_read_files(package.parent, paths))
     files["splitbrain/harness/VERSION"] = VERSION.encode()
-    files["splitbrain.pth"] = b"splitbrain/old\n"
     for name in ("METADATA", "entry_points.txt"):  # by which pytest finds the plugin
         files[f"splitbrain-0.dist-info/{name}"] = (metadata.distribution("splitbrain").read_text(name) or "").encode()
     return files
