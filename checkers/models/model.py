@@ -12,9 +12,7 @@ operation's `f`, `key`, `value`, `result`, `echoed`, `status`, `version` and `ac
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field
-from functools import wraps
 from typing import Any, Final, NamedTuple
-from warnings import warn
 
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import NotAValueError, freeze
@@ -233,13 +231,6 @@ class Model(Hints):
         if self._original is None:
             object.__setattr__(self, "_original", copy(self))
 
-    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - whatever the hint is
-        """Return a hint by its old name."""
-        if name not in RENAMED:
-            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}", name=name, obj=self)
-        _warn_of_old_name(name)
-        return getattr(self, RENAMED[name])
-
     @property
     def splits_keys(self) -> bool:
         """Whether keys are checked separately."""
@@ -269,41 +260,6 @@ class Model(Hints):
         title = f"{self.name}, {name!r} only"
         return Model(title, simpler.initial, step, reads=self.reads, per_key=False, projected_to=(name,))
 
-
-RENAMED: Final = {
-    "anomaly": "find_anomaly",
-    "aspects": "projections",
-    "extends": "appends",
-    "gapped": "with_gaps",
-    "hindsight": "normalizer",
-    "looks_move": "reads_change_state",
-    "loose": "relaxed",
-    "part": "footprint",
-    "possible": "satisfiable",
-    "touches": "values_of",
-}
-"""Deprecated hint names from the first release, and their replacements."""
-
-
-def _warn_of_old_name(name: str) -> None:
-    """Emit a DeprecationWarning that gives the current name of a renamed `Model` field."""
-    warn(f"`{name}` of Model is now called `{RENAMED[name]}`", DeprecationWarning, stacklevel=3)
-
-
-def _accept_old_names(original_init: Callable[..., None]) -> Callable[..., None]:
-    """Wrap `Model.__init__` so that it also accepts the deprecated hint names."""
-
-    @wraps(original_init)
-    def init(self: Model, *arguments: object, **keywords: object) -> None:
-        for name in RENAMED.keys() & keywords.keys():
-            _warn_of_old_name(name)
-            keywords.setdefault(RENAMED[name], keywords.pop(name))
-        original_init(self, *arguments, **keywords)
-
-    return init
-
-
-Model.__init__ = _accept_old_names(Model.__init__)  # type: ignore[method-assign]
 
 FUNCTION_FIELDS = (
     *("step", "observes", "footprint", "commutes", "normalizer", "satisfiable", "values_of"),

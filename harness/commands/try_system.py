@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 _EXCLUDED_OPTIONS = (
     *("system", "mutant", "nemesis", "concurrency", "rate"),
-    *("interval", "time_limit", "clock", "drop_data", "preload", "look_for", "closing_faults"),
+    *("interval", "time_limit", "clock", "drop_data", "preload", "look_for", "closing_faults", "fail_fast"),
 )
 """The options of `splitbrain run` that are irrelevant to a smoke test."""
 _NODES = 3
@@ -79,11 +79,6 @@ def _select_shared_parameters() -> Mapping[str, Parameter]:
         **shared,
         "env": shared["env"].replace(annotation=_EnvFlag),
         "nodes": shared["nodes"].replace(default=_NODES),
-        "fail_fast": shared["fail_fast"].replace(
-            annotation=Annotated[
-                bool, Flag(group=Group.REPRODUCTION, old="It has no effect on a smoke test: leave it out.")
-            ]
-        ),
     }
 
 

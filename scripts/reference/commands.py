@@ -53,8 +53,7 @@ def format_click_options(parameters: Iterable[click.Parameter], context: click.C
                 bounds = {"At least": option.type.min, "At most": option.type.max}
                 notes += [f"{words} {bound}." for words, bound in bounds.items() if bound is not None]
             usage = f"{', '.join(option.opts)} {metavar}".strip()
-            text = f"Deprecated. {option.deprecated}" if option.deprecated else option.help or ""
-            rows.append(format_option(usage, default, option.required, text, notes))
+            rows.append(format_option(usage, default, option.required, option.help or "", notes))
     return format_table(OPTION_HEAD, rows)
 
 

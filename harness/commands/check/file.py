@@ -193,7 +193,7 @@ def describe_outcome(
         guessed=outcome.is_guessed,
         picture=svg,
         unfinished=tuple(_classify_unfinished(outcome, meter.part()))
-        if flags.explain and not flags.no_explain
+        if flags.explain
         else None,
         notes={topic: note for topic, note in notes.items() if note},
         isolation=result.isolation,

@@ -301,7 +301,6 @@ class CheckFlags:
             "This does not work for transactions or leases.",
         ),
     ] = False
-    no_explain: Annotated[bool, Flag(old="It is the default: leave it out.", group=Group.CHECK_DETAILS)] = False
     linearization: Annotated[
         bool,
         Flag(

@@ -62,7 +62,7 @@ class DescribedCommand(click.Command):
     argument_rows: Sequence[Row] = ()
 
     def group_options(self) -> dict[str, list[GroupedOption]]:
-        """Return the options by heading, in the order of the help. This includes the hidden options."""
+        """Return the options by heading, in the order of the help."""
         options = [parameter for parameter in self.params if isinstance(parameter, GroupedOption)]
         if len(options) <= MAX_UNGROUPED_OPTIONS:
             return {"Options": options}

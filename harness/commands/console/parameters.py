@@ -33,9 +33,6 @@ class Flag(NamedTuple):
 
     `group` is the heading under which the help lists the option, if the command has many options. `metavar` stands for
     the value in the help, as in `--wall SECONDS`; by default it is `N` for an integer.
-
-    `old` marks a deprecated option: it still works, but is hidden from the help, and using it prints that text as a
-    warning.
     """
 
     flag: str | None = None
@@ -43,7 +40,6 @@ class Flag(NamedTuple):
     metavar: str | None = None
     min: int | None = None
     max: int | None = None
-    old: str | None = None
     group: Group = Group.OTHER
 
 
@@ -137,8 +133,6 @@ def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
         help=declared.help,
         metavar=declared.metavar or ("N" if value_type is int else None),
         show_default=default.get("default") is not None,
-        hidden=declared.old is not None,
-        deprecated=declared.old or False,
         **default,
     )
     option.group = declared.group

@@ -13,7 +13,6 @@ import pytest
 
 from splitbrain import Projections
 from splitbrain.checkers import ILLEGAL, Budget, Model, ModelError, Operation, Verdict, check, models
-from splitbrain.checkers.models.model import RENAMED
 from support.oracles.fuzz_models import mistake_of
 from support.plugins.sweeps import sweep
 
@@ -350,16 +349,3 @@ def test_a_wrong_hint_is_named(engine: str, hint: dict[str, object]) -> None:
     assert "\n" not in str(caught.value)
 
 
-@pytest.mark.parametrize(("old", "new"), RENAMED.items())
-def test_hints_go_by_their_old_names_too(old: str, new: str) -> None:
-    value = {
-        "reads_change_state": True,
-        "appends": frozenset({"add"}),
-        "projections": Projections(raises, raises, raises),
-    }
-    hint = value.get(new)
-    with pytest.warns(DeprecationWarning, match=f"`{old}` of Model is now called `{new}`"):
-        model = Model("mine", 0, lambda state, operation: state, **{old: hint})  # type: ignore[arg-type]
-    assert getattr(model, new) == hint
-    with pytest.warns(DeprecationWarning, match=new):
-        assert getattr(model, old) == hint

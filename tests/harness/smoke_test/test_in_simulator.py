@@ -53,14 +53,6 @@ def test_the_adapter_of_init_passes(attempt, capsys):
     assert attempt("kv_adapter.py") == (0, [], "")
 
 
-def test_fail_fast_is_accepted_with_a_warning(attempt, capsys):
-    assert call(["init"]) == 0
-    capsys.readouterr()
-    code, failures, stderr = attempt("kv_adapter.py", "--fail-fast")
-    assert (code, failures) == (0, [])
-    assert "no effect on a smoke test" in stderr
-
-
 @pytest.mark.parametrize(("mistake", "words"), MISTAKES)
 def test_a_mistake_is_named(attempt, mistake, words):
     code, failures, _ = attempt(SUPPORT / "toys" / "faulty_adapter.py", "--tuning", f"mistake={mistake}")

@@ -263,10 +263,7 @@ def test_what_never_returned_is_in_the_json(tmp_path: Path) -> None:
         {"operation": "0: write 1 -> ?", "fate": "must", "line": 1},
         {"operation": "2: write 2 -> ?", "fate": "may", "line": 4},
     ]
-    for option in ((), ("--no-explain",)):
-        ended = run(path, "--json", *option)
-        assert "unfinished" not in json.loads(ended.stdout)["files"][0]
-        assert ("DeprecationWarning" in ended.stderr) == bool(option)
+    assert "unfinished" not in json.loads(run(path, "--json").stdout)["files"][0]
 
 
 def test_a_multi_register_begins_with_a_map(tmp_path: Path) -> None:
