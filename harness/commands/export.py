@@ -198,9 +198,6 @@ def _export_test(
     if hosts is not None and (recorded.environment == SimEnvironment.name or not live):
         raise UsageError("--hosts: only with --live, for a run on ssh or attach; leave it out")
     if recorded.environment == SimEnvironment.name:
-        # Only programs have `versions`. Earlier releases exported a subclass of the built-in Raft without --system,
-        # since its code was not imported. The profile of `explore` depends on the adapter.
-        system = system or (None if artefact.versions or recorded.explore else recorded.system)
         artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, system, workload))
         text = render_simulated_test(_make_repeatable(artefact), target.parent)
     elif live:
