@@ -134,8 +134,7 @@ def derive_warnings(gaps: Iterable[Gap]) -> dict[str, str]:
     - `failover`: The episodes did not wait for a failover.
     - `checks`, `workload`, `client`: The test does less than it could, because the custom checks, the workload or the
       client lack something.
-    - `after_start`: This method of the adapter was not called, because it has other parameters or because the simulated
-      Raft has no processes.
+    - `after_start`: This method of the adapter was not called, for example because the simulated Raft has no processes.
     - `project`: The Compose project has a risky setting.
     - `subnet`: The subnet of the Compose project was not free.
     - `service NAME`: Something is wrong with this helper.

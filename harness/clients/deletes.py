@@ -1,6 +1,6 @@
 """Find out whether a client can delete: with `erase(key)` for registers, and `remove(key, element)` for sets.
 
-Clients that are older than these methods may forward every name to their server, or use the names for something else.
+A client may forward every name to its server, or inherit methods of these names from a library.
 Calling such a method could make a correct system look broken, so the mere name is not enough.
 """
 

@@ -18,7 +18,7 @@ from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.start_hook import HookError, call_start_hook, explain_ignored_hook, has_start_hook
+from splitbrain.harness.systems.start_hook import HookError, call_start_hook, has_start_hook
 
 _POLL_S = 0.1
 
@@ -51,8 +51,6 @@ class StartHooks:
     def begin(self) -> None:
         """Call the hook from now on, in the background, and also for the starts so far."""
         environment = self._environment
-        if reason := explain_ignored_hook(self._system):
-            environment.warnings.add("after_start", reason, "correct its parameters, or give it another name")
         if not has_start_hook(self._system):
             return
         if not environment.has_processes:

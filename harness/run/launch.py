@@ -25,7 +25,6 @@ from splitbrain.harness.run.wrapper import WRAPPERS
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.checks import find_ignored_checks
 from splitbrain.harness.systems.run_state import get_run_state
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -121,10 +120,6 @@ def _run_again(test: Test, say: Say) -> Results:
 
 def _warn_about_test(test: Test, system: System, warnings: Warnings) -> None:
     """Warn of what the test cannot do, because its adapter, its workload or its client lacks something."""
-    for name in find_ignored_checks(system):
-        cause = "it does not subclass splitbrain.Check"
-        warnings.add("checks", f"{system.name}.checks: {name} will not run, because {cause}", "subclass it")
-
     workload = WORKLOADS.find(test.workload)
     if test.fail_fast and not workload.is_prefix_closed:
         cause = f"the workload {workload.name} does not set `is_prefix_closed`"

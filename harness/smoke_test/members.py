@@ -10,12 +10,7 @@ from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
 from splitbrain.harness.smoke_test.nodes import require_recovery, retry_until_served
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.support import (
-    MEMBER_METHODS,
-    describe_missing_methods,
-    find_lacking,
-    list_member_methods,
-)
+from splitbrain.harness.systems.support import describe_missing_methods, find_lacking, list_member_methods
 
 _POLL_S = 0.2
 _TRANSFER_S = 10.0
@@ -29,8 +24,7 @@ def has_transfer(system: System) -> bool:
 
 def has_member_methods(system: System) -> bool:
     """Return whether the adapter supports membership changes, or seems meant to."""
-    has_name = any(getattr(type(system), name) is not getattr(System, name) for name in MEMBER_METHODS)
-    return Capability.MEMBERSHIP not in find_lacking(system) or has_name
+    return Capability.MEMBERSHIP not in find_lacking(system) or bool(list_member_methods(type(system)))
 
 
 async def _require_possible(fixture: Fixture, capability: Capability) -> None:
@@ -61,7 +55,7 @@ async def check_transfer(fixture: Fixture) -> str:
 async def check_membership(fixture: Fixture) -> str:
     """Remove the last node, add it as a new member, and check that it has the data. Each call is made twice."""
     if Capability.MEMBERSHIP in find_lacking(fixture.system):
-        is_half_done = len(list_member_methods(type(fixture.system))) == 1  # else the names may mean something else
+        is_half_done = len(list_member_methods(type(fixture.system))) == 1  # otherwise `lacks` turns the fault off
         raise (StepFailed if is_half_done else NotApplicable)(describe_missing_methods(fixture.system))
     await _require_possible(fixture, Capability.MEMBERSHIP)
     environment = fixture.environment

@@ -29,6 +29,7 @@ from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, Step
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.run_state import finish_clients
+from splitbrain.harness.systems.start_hook import has_start_hook
 from splitbrain.harness.workloads import WORKLOADS
 
 
@@ -82,7 +83,7 @@ STEPS = (
     Step("data", nodes.check_data, ("start",)),
     Step("close", clients.check_close, ("start",)),
     Step("command", nodes.check_command, ("start",)),
-    Step("hook", start_hook.check_start_hook, ("command",), applies=start_hook.has_after_start),
+    Step("hook", start_hook.check_start_hook, ("command",), applies=has_start_hook),
     Step("kill", nodes.check_kill, ("command", "hook")),
     Step("pause", nodes.check_pause, ("command", "hook")),
     Step("transfer", members.check_transfer, ("command", "hook"), applies=members.has_transfer),

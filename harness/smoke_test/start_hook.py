@@ -5,23 +5,14 @@ from __future__ import annotations
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.cluster import Fixture
-from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
+from splitbrain.harness.smoke_test.errors import StepFailed
 from splitbrain.harness.smoke_test.nodes import require_capability, require_recovery
-from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.start_hook import explain_ignored_hook, has_start_hook
 
 _POLL_S = 0.1
 
 
-def has_after_start(system: System) -> bool:
-    """Return whether the adapter has a method of that name. If it is not the hook, the step says so."""
-    return has_start_hook(system) or explain_ignored_hook(system) is not None
-
-
 async def check_start_hook(fixture: Fixture) -> str:
     """Restart the last node, wait for its hook, and call that once more. The fixture's clients are closed."""
-    if reason := explain_ignored_hook(fixture.system):
-        raise NotApplicable(reason)
     require_capability(fixture, Capability.KILL)
     cluster = fixture.cluster
     node = fixture.test.nodes[-1]

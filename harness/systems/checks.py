@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Collection, Mapping, Sequence
+from functools import cached_property
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
@@ -104,25 +105,34 @@ def accepts_arguments(cls: type, method: str, count: int) -> bool:
     try:
         if inspect.isfunction(function):
             inspect.signature(function, follow_wrapped=False).bind(*range(1 + count))
+        elif isinstance(function, staticmethod | classmethod) and inspect.isfunction(function.__func__):
+            inspect.signature(getattr(cls, method), follow_wrapped=False).bind(*range(count))
     except TypeError:
         return False
     return True
 
 
+def validate_node_method(system: str, cls: type, method: str) -> None:
+    """Raise `UsageError` unless the adapter's class has a method of that name that takes `node` and `nodes`."""
+    if not callable(getattr(cls, method)) or not accepts_arguments(cls, method, 2):
+        problem = f"`{method}` must be a method that takes (self, node, nodes)"
+        raise UsageError(f"--system {system}: {problem}; if it has another purpose, rename it")
+
+
 def list_checks(system: object) -> list[Check | type[Check]]:
     """Return the custom checks of a `System` or its class. Raises `UsageError` if they are declared wrongly.
 
-    An attribute `checks` without any `Check` is ignored: adapters could use that name before custom checks existed.
+    A property has no value without an instance, so a class with one counts as having no checks.
     """
     declared = getattr(system, "checks", ())
     where = f"--system {getattr(system, 'name', '')}: checks"
+    if isinstance(declared, property | cached_property):
+        return []
     if _is_check(declared):
         raise UsageError(f"{where} must be a list of checks; put it in brackets")
-    entries = list(declared.values()) if isinstance(declared, dict) else declared
-    if not isinstance(entries, list | tuple | set | frozenset) or not any(map(_is_check, entries)):
-        return []
     if not isinstance(declared, list | tuple):
-        raise UsageError(f"{where} must be a list of checks, not a {type(declared).__name__}")
+        problem = f"must be a list of checks, not a {type(declared).__name__}"
+        raise UsageError(f"{where} {problem}; if it has another purpose, rename it")
     names = set(BUILT_IN_CHECKS)
     for check in declared:
         if not _is_check(check):
@@ -132,15 +142,6 @@ def list_checks(system: object) -> list[Check | type[Check]]:
             raise UsageError(f"{where}: the name {check.name} is taken; set another `name`")
         names.add(check.name)
     return list(declared)
-
-
-def find_ignored_checks(system: object) -> list[str]:
-    """Return the names of the functions and classes in an attribute `checks` that is ignored for lack of a `Check`."""
-    declared = getattr(system, "checks", ())
-    if list_checks(system) or not isinstance(declared, list | tuple):
-        return []
-    candidates = [entry for entry in declared if callable(entry) or hasattr(entry, "check")]
-    return [getattr(entry, "__name__", type(entry).__name__) for entry in candidates]
 
 
 def _is_check(value: object) -> TypeGuard[Check | type[Check]]:

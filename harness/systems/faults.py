@@ -10,13 +10,12 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from itertools import filterfalse
 from random import Random
-from types import UnionType
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from splitbrain.checkers.history.clocks import is_named_like_clock_fault
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.systems.checks import Check, accepts_arguments, format_default_name, validate_stress_settings
+from splitbrain.harness.systems.checks import accepts_arguments, format_default_name, validate_stress_settings
 
 if TYPE_CHECKING:
     from splitbrain.harness.nodes.location import NodeLocation
@@ -109,9 +108,7 @@ class Fault:
 
 
 class AddedAction(Fault):
-    """A fault that a built-in adapter has gained when users already had subclasses of it.
-
-    The subclasses must keep working.
+    """A fault of a built-in adapter, which its subclasses inherit only where it fits.
 
     A subclass does not get the action if it has a fault of that name. Neither does a subclass with its own `status`,
     whose nodes may not accept the built-in adapter's connections.
@@ -141,8 +138,6 @@ def list_custom_faults(system: type[System] | System) -> dict[str, type[Fault] |
     """Return the classes and instances in an adapter's `faults` by name. Raises `UsageError` if one is invalid."""
     declared: object = system.faults
     entries: list[Any] = list(declared) if isinstance(declared, list | tuple) else [declared]
-    if not any(_is_instance_or_subclass(entry, Fault | Check) or hasattr(entry, "start") for entry in entries):
-        return {}  # an older adapter may use the attribute for something else
     faults: dict[str, type[Fault] | Fault] = {}
     for entry in filterfalse(is_added_action, entries):
         if (problem := _find_problem(entry)) is not None:
@@ -186,7 +181,7 @@ def _read_stress(system: type[System], fault: type[Fault] | Fault) -> Mapping[st
     return fault.stress_settings
 
 
-def _is_instance_or_subclass(entry: object, base: type | UnionType) -> bool:
+def _is_instance_or_subclass(entry: object, base: type) -> bool:
     return issubclass(entry if isinstance(entry, type) else type(entry), base)
 
 

@@ -56,9 +56,8 @@ class HasHelperServices(Protocol):
 
 
 def find_helpers(system: object) -> Mapping[str, Helper]:
-    """Return the helpers of an adapter or of its class. An older adapter may use the attribute for something else."""
-    helpers = getattr(system if isinstance(system, type) else type(system), "helpers", None)
-    return helpers if isinstance(helpers, Mapping) and _has_helper(helpers) else {}
+    """Return the helpers of an adapter or of its class."""
+    return getattr(system if isinstance(system, type) else type(system), "helpers", {})
 
 
 def list_helper_names(system: type[object], only_separable: bool = False) -> Sequence[str]:
@@ -69,9 +68,7 @@ def list_helper_names(system: type[object], only_separable: bool = False) -> Seq
 
 
 def validate_helpers(system: str, helpers: object) -> None:
-    """Raise `UsageError` if the attribute `helpers` has a `Helper`, and is malformed."""
-    if not _has_helper(helpers):
-        return
+    """Raise `UsageError` if the attribute `helpers` is malformed."""
     if not isinstance(helpers, Mapping) or not all(isinstance(helper, Helper) for helper in helpers.values()):
         raise UsageError(f"--system {system}: helpers must map each name to a Helper, as in {_EXAMPLE}")
     for name, helper in helpers.items():
@@ -89,11 +86,6 @@ def read_command(system: str, helper: Helper, location: NodeLocation) -> list[st
     if not _is_words(command) or not (command or helper.image):
         raise UsageError(f"{where} must be a list of strings, not {short(repr(command))}")
     return list(command)
-
-
-def _has_helper(value: object) -> bool:
-    items = list(value.values()) if isinstance(value, Mapping) else value
-    return any(isinstance(item, Helper) for item in (items if isinstance(items, list | tuple) else [items]))
 
 
 def _find_problem(name: object, helper: Helper) -> str | None:

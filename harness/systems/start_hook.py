@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from typing import NamedTuple
 
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.runtime import Connections, Node
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System, choose_attempt_limit_s, format_error_location
@@ -18,23 +19,11 @@ class HookError(NamedTuple):
 
 
 def has_start_hook(system: System) -> bool:
-    """Return whether the adapter defines `after_start`. An older adapter may use that name for something else."""
-    method = inspect.getattr_static(system, "after_start")
-    if method is System.after_start or "after_start" in vars(system) or not inspect.isroutine(method):
-        return False
-    try:
-        inspect.signature(system.after_start).bind("node", "nodes")
-    except (TypeError, ValueError):
-        return False
-    return True
-
-
-def explain_ignored_hook(system: System) -> str | None:
-    """Return why the adapter's method `after_start` is never called, or None if it is called or absent."""
-    is_method = callable(system.after_start) and type(system).after_start is not System.after_start
-    if is_method and not has_start_hook(system):
-        return "`after_start` is never called, since it does not take (self, node, nodes)"
-    return None
+    """Return whether the adapter defines `after_start`. Raises `UsageError` if the instance hides that method."""
+    if "after_start" in vars(system):
+        problem = "`after_start` must be a method of the class"
+        raise UsageError(f"--system {system.name}: {problem}; if the attribute has another purpose, rename it")
+    return type(system).after_start is not System.after_start
 
 
 async def call_start_hook(system: System, connections: Connections, node: Node) -> HookError | None:

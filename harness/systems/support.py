@@ -8,7 +8,7 @@ from pathlib import Path
 from splitbrain.harness.clients.base import ClientCommand, split_command
 from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.checks import accepts_arguments, validate_data_attributes, validate_recovery_attributes
+from splitbrain.harness.systems.checks import validate_data_attributes, validate_recovery_attributes
 
 MEMBER_METHODS = ADD, REMOVE = ("add_member", "remove_member")
 
@@ -42,9 +42,8 @@ def describe_missing_methods(system: System | type[System]) -> str:
 
 
 def list_member_methods(system: type[System]) -> list[str]:
-    """Return those of `MEMBER_METHODS` that the adapter defines. An older one may use the names for something else."""
-    defined = [name for name in MEMBER_METHODS if getattr(system, name) is not getattr(System, name)]
-    return [name for name in defined if callable(getattr(system, name)) and accepts_arguments(system, name, 2)]
+    """Return those of `MEMBER_METHODS` that the adapter defines."""
+    return [name for name in MEMBER_METHODS if getattr(system, name) is not getattr(System, name)]
 
 
 def declares(system: type[System], name: str) -> bool:

@@ -192,9 +192,7 @@ def describe_outcome(
         model=outcome.name or None,
         guessed=outcome.is_guessed,
         picture=svg,
-        unfinished=tuple(_classify_unfinished(outcome, meter.part()))
-        if flags.explain
-        else None,
+        unfinished=tuple(_classify_unfinished(outcome, meter.part())) if flags.explain else None,
         notes={topic: note for topic, note in notes.items() if note},
         isolation=result.isolation,
         consistency=outcome.consistency,

@@ -347,5 +347,3 @@ def test_a_wrong_hint_is_named(engine: str, hint: dict[str, object]) -> None:
     with pytest.raises(ModelError, match=f"model mine: .*`{next(iter(hint))}`") as caught:
         check(history, Model("mine", None, step, **hint), engine=engine)  # type: ignore[arg-type]
     assert "\n" not in str(caught.value)
-
-

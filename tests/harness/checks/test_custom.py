@@ -12,7 +12,7 @@ from splitbrain import Event, Failure, System, Verdict
 from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.systems.checks import Check, find_ignored_checks, list_checks
+from splitbrain.harness.systems.checks import Check, list_checks
 from support.toys.quirky_system import call_json, run_json, write_adapter
 
 
@@ -112,11 +112,9 @@ def test_bad_declarations_are_refused(checks, told):
         type("Bad", (System,), {"checks": checks})
 
 
-@pytest.mark.parametrize("checks", [3, "all", None, ["crc"], {"crc": True}, lambda self: 1, [len]])
-def test_an_unrelated_attribute_of_an_old_adapter_is_ignored(checks):
-    system = type("Old", (System,), {"checks": checks})()
-    assert list_checks(system) == []
-    assert find_ignored_checks(system) == (["len"] if checks == [len] else [])
+def test_checks_may_be_a_property():
+    system = type("Tuned", (System,), {"checks": property(lambda self: [Calls])})
+    assert list_checks(system()) == [Calls]
 
 
 CHECKS = """

@@ -83,15 +83,10 @@ def test_a_seed_with_a_hook_is_repeatable(run):
     [
         (lambda self, node, nodes: None, True),
         (staticmethod(lambda node, nodes: None), True),
-        (lambda self, node: None, False),
-        (staticmethod(lambda node: None), False),
-        (property(lambda self: 1 / 0), False),
-        (["unseal"], False),
-        (None, False),
         (System.after_start, False),
     ],
 )
-def test_an_older_adapter_may_use_the_name_for_something_else(attribute, is_hook):
+def test_only_an_adapters_own_method_is_a_hook(attribute, is_hook):
     assert has_start_hook(type("Kv", (System,), {"after_start": attribute})()) is is_hook
 
 

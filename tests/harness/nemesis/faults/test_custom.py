@@ -60,11 +60,6 @@ def test_a_bad_declaration_is_reported_in_one_line(faults, message):
     assert message in str(raised.value)
 
 
-@pytest.mark.parametrize("faults", [["partition", "kill"], "kill", {"kill": 1}, 3, None, print])
-def test_an_older_adapter_may_have_an_unrelated_attribute_named_faults(faults):
-    assert list_adapter_faults(adapter_with(faults)) == []
-
-
 def test_custom_faults_take_targets_and_intervals_and_are_part_of_all_but_not_of_the_default():
     def names(**options):
         return [spec.name for spec in define(Options(system=ADAPTER, env="local", **options), 1).nemesis]

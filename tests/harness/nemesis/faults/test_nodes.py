@@ -331,10 +331,8 @@ def test_a_blocking_transfer_is_enough(run):
 
 def test_the_methods_that_an_adapter_defines_decide_what_it_lacks():
     both = {Capability.MEMBERSHIP, Capability.TRANSFER}
-    helpers = {"add_member": lambda self, name: None, "remove_member": lambda self, name: None}
     assert [both & find_lacking(system) for system in (Etcd, Raft, paxos.Members)] == [set()] * 3
     assert both <= find_lacking(paxos.HalfMembers)
-    assert both <= find_lacking(type("OwnHelpers", (System,), helpers))
     assert both <= find_lacking(type("TurnedOff", (Etcd,), {"lacks": System.lacks}))
     assert not changes_singly(type("Joint", (paxos.Members,), {"change_members": Raft.change_members}))
 
