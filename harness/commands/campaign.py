@@ -26,6 +26,7 @@ from splitbrain.harness.commands.console.flags import (
     axis_parameters,
     build_dataclass,
     dataclass_parameters,
+    hide_from_help,
     option_fields,
     with_parameters,
 )
@@ -240,8 +241,8 @@ _GateFlag = Annotated[
     Flag(
         "--gate",
         group=Group.COMMON,
-        help="Apply `splitbrain gate` to the campaign when it ends. The options for the gate, its reports and its "
-        "coverage need this option.",
+        help="Apply `splitbrain gate` to the campaign when it ends. With this option, the campaign also takes the "
+        "gate's options for baselines, limits, coverage and reports, which `splitbrain gate --help` lists.",
     ),
 ]
 _DryRunFlag = Annotated[
@@ -253,9 +254,10 @@ _DryRunFlag = Annotated[
     ),
 ]
 _SchemaFlag = Annotated[bool, Flag("--schema", group=Group.CAMPAIGN, help="Print the JSON schema of a plan.")]
+_GATE_PARAMETERS = hide_from_help(dataclass_parameters(GateOptions))
 
 
-@with_parameters({**axis_parameters(), **dataclass_parameters(PlanOptions), **dataclass_parameters(GateOptions)})
+@with_parameters({**axis_parameters(), **dataclass_parameters(PlanOptions), **_GATE_PARAMETERS})
 def campaign_command(
     flag_values: dict[str, Any],
     *,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
 from inspect import Parameter, signature
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, TypeVar, get_args
 
 import click
 from click.core import ParameterSource
@@ -85,6 +85,15 @@ def axis_parameters() -> Parameters:
 def dataclass_parameters(cls: type) -> Parameters:
     """Return a parameter for each field of a dataclass whose fields are declared as flags."""
     return signature(cls, eval_str=True).parameters
+
+
+def hide_from_help(parameters: Parameters) -> Parameters:
+    """Return the same flags, which the help leaves out. The command's description must say where they are listed."""
+    hidden = {}
+    for name, parameter in parameters.items():
+        value_type, flag = get_args(parameter.annotation)
+        hidden[name] = parameter.replace(annotation=Annotated[value_type, flag._replace(is_hidden=True)])
+    return hidden
 
 
 def build_dataclass(cls: type[T], values: Mapping[str, Any]) -> T:

@@ -62,8 +62,10 @@ class DescribedCommand(click.Command):
     argument_rows: Sequence[Row] = ()
 
     def group_options(self) -> dict[str, list[GroupedOption]]:
-        """Return the options by heading, in the order of the help."""
-        options = [parameter for parameter in self.params if isinstance(parameter, GroupedOption)]
+        """Return the options that the help lists, by heading and in its order."""
+        options = [
+            parameter for parameter in self.params if isinstance(parameter, GroupedOption) and not parameter.hidden
+        ]
         if len(options) <= MAX_UNGROUPED_OPTIONS:
             return {"Options": options}
         groups = {group.value: [option for option in options if option.group is group] for group in Group}

@@ -33,6 +33,8 @@ class Flag(NamedTuple):
 
     `group` is the heading under which the help lists the option, if the command has many options. `metavar` stands for
     the value in the help, as in `--wall SECONDS`; by default it is `N` for an integer.
+
+    An option that `is_hidden` works, but the help and the reference leave it out, because another command lists it.
     """
 
     flag: str | None = None
@@ -41,6 +43,7 @@ class Flag(NamedTuple):
     min: int | None = None
     max: int | None = None
     group: Group = Group.OTHER
+    is_hidden: bool = False
 
 
 class Argument(NamedTuple):
@@ -133,6 +136,7 @@ def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
         help=declared.help,
         metavar=declared.metavar or ("N" if value_type is int else None),
         show_default=default.get("default") is not None,
+        hidden=declared.is_hidden,
         **default,
     )
     option.group = declared.group

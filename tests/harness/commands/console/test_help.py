@@ -69,6 +69,25 @@ def test_every_option_has_a_help_text_and_says_what_its_value_is(splitbrain, nam
     assert not re.findall(r"^  --[\w-]+ (?:FLOAT|INTEGER)\b", splitbrain(name, "--help")[1], re.MULTILINE)
 
 
+@pytest.mark.parametrize("name", COMMANDS)
+def test_only_the_options_of_the_gate_are_left_to_another_help(splitbrain, name):
+    hidden = {option.opts[0] for option in load(name).params if isinstance(option, click.Option) and option.hidden}
+    of_gate = {option for section in list_sections(splitbrain("gate", "--help")[1]).values() for option in section}
+    assert hidden <= (of_gate if name == "campaign" else set())
+
+
+@pytest.mark.integration
+def test_a_campaign_points_to_the_options_of_the_gate_and_obeys_them(splitbrain, tmp_path):
+    text = splitbrain("campaign", "--help")[1]
+    assert "splitbrain gate --help" in " ".join(text.split())
+    assert "--operations" not in text
+
+    campaign = ("campaign", "--nodes", "1", "--nemesis", "none", "--seeds", "1", "--time-limit", "1", "--gate")
+    assert splitbrain(*campaign, "--report", "json", "--to", "reports")[0] == 0
+    assert (tmp_path / "reports" / "gate.json").exists()
+    assert splitbrain(*campaign, "--operations", "1000000")[0] == 2
+
+
 def test_an_option_without_a_group_is_listed_after_all_groups():
     burst = Parameter("burst", Parameter.KEYWORD_ONLY, default=1, annotation=Annotated[int, Flag(help="A burst.")])
 
