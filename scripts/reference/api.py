@@ -14,12 +14,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from importlib import import_module
 from importlib.util import resolve_name
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import NamedTuple
 
 from reference.markdown import (
     MAX_PROSE_COLUMNS,
     escape,
+    format_anchor,
     format_code,
     format_link,
     format_page,
@@ -36,9 +37,10 @@ INTERNAL_MEMBERS = {
     "History": {"columns", "of_numbered_events", "of_recording", "place_of"},
     "Recorder": {"begin", "end", "only_looks", "outcome_of"},
     "Result": {"with_violation"},
-    "System": {"ask_status", "open_client"},
 }
 """Members that have no underscore because other modules of splitbrain call them, but that users have no need for."""
+INTERNAL_GROUP = "For the harness"
+"""The title of the group that holds such members, in a class that has groups."""
 
 
 class ApiPage(NamedTuple):
@@ -182,11 +184,51 @@ def find_members(definition: Definition) -> dict[str, Definition]:
             annotation = member.node.annotation if isinstance(member.node, ast.AnnAssign) else types.get(name)
             if owner == "self":
                 declaration = ast.AnnAssign(ast.Name(name), annotation or ast.Name("Any"), None, 1)
+                ast.copy_location(declaration, member.node)
                 members.setdefault(name, member._replace(name=name, node=declaration))
     for base in list_bases(definition):
         if not is_public(base):
             members |= {name: member for name, member in find_members(base).items() if name not in members}
     return members
+
+
+class MemberGroup(NamedTuple):
+    """The members that follow a comment `# -- Title` in the body of a class. The comment's other lines are the text."""
+
+    title: str
+    text: str
+    names: list[str]
+
+
+def find_groups(definition: Definition) -> list[MemberGroup]:
+    """Return the groups of a class in the order of the source. If it has any, every member must be in a group."""
+    lines = inspect.getsource(import_module(definition.module)).splitlines()
+    groups_by_line: dict[int, MemberGroup] = {}
+    for index in range(definition.node.lineno, definition.node.end_lineno or 0):
+        if heading := re.fullmatch(r"    # -- ([A-Z].*\w)", lines[index]):
+            comment = takewhile(lambda line: line.startswith("    # "), lines[index + 1 :])
+            text = " ".join(line.removeprefix("    # ") for line in comment)
+            groups_by_line[index + 1] = MemberGroup(heading[1], text, [])
+    if not groups_by_line:
+        return []
+
+    for name, member in find_members(definition).items():
+        earlier_lines = [line for line in groups_by_line if line < member.node.lineno]
+        if not earlier_lines:
+            raise LookupError(f"{definition.name}.{name} comes before the first group; move it into a group")
+        groups_by_line[max(earlier_lines)].names.append(name)
+    return list(groups_by_line.values())
+
+
+def list_internal_members(definition: Definition) -> set[str]:
+    """Return the members that the reference leaves out. An override of such a member is left out too."""
+    names = set(INTERNAL_MEMBERS.get(definition.name, ()))
+    for group in find_groups(definition):
+        if group.title == INTERNAL_GROUP:
+            names.update(group.names)
+    for base in list_bases(definition):
+        names |= list_internal_members(base)
+    return names
 
 
 # -- signatures
@@ -293,8 +335,8 @@ def format_heading(definition: Definition) -> str:
     return f"{kind}`{definition.name}`"
 
 
-def describe_members(owner: str, members: Iterable[Definition]) -> Iterator[str]:
-    """Yield a list of the attributes and properties, then a section for each method."""
+def describe_members(owner: str, members: Iterable[Definition], level: int = 3) -> Iterator[str]:
+    """Yield a list of the attributes and properties, then a section for each method, with a heading of this level."""
     attributes, methods = [], []
     for name, node, docstring, module in members:
         if isinstance(node, ast.Assign | ast.AnnAssign):
@@ -305,7 +347,7 @@ def describe_members(owner: str, members: Iterable[Definition]) -> Iterator[str]
             declaration = format_variable(name, node.returns, None, module)
         else:
             signature = format_code("python", format_function(name, node, module))
-            methods += [f"### `{owner}.{name}`", signature, format_text(docstring)]
+            methods += [f"{'#' * level} `{owner}.{name}`", signature, format_text(docstring)]
             continue
         text = wrap(escape(docstring), "  ", "  ")
         attributes.append(f"- `{declaration}`<br>\n{text}" if text else f"- `{declaration}`")
@@ -332,12 +374,25 @@ def describe_class(cls: type, definition: Definition) -> Iterator[str]:
 
     # Without a docstring, a field says no more than the constructor, and an override no more than the base class.
     known = {field.name for field in fields} | {name for base in public_bases for name in find_members(base)}
-    hidden = INTERNAL_MEMBERS.get(definition.name, set())
+    hidden = list_internal_members(definition)
     if members.keys() >= GENERATOR_METHODS and definition.name != "Generator":
         hidden = GENERATOR_METHODS
     members = {name: member for name, member in members.items() if name not in hidden}
-    shown = (member for name, member in members.items() if name[0] != "_" and (member.docstring or name not in known))
-    yield from describe_members(definition.name, shown)
+    shown = [member for name, member in members.items() if name[0] != "_" and (member.docstring or name not in known)]
+    if groups := find_groups(definition):
+        yield from describe_groups(definition.name, groups, shown)
+    else:
+        yield from describe_members(definition.name, shown)
+
+
+def describe_groups(owner: str, groups: Sequence[MemberGroup], members: Sequence[Definition]) -> Iterator[str]:
+    """Yield a table of the public groups, then a section for each group."""
+    headings = {f"{owner}: {group.title.lower()}": group for group in groups if group.title != INTERNAL_GROUP}
+    rows = ((f"[{group.title}](#{format_anchor(heading)})", escape(group.text)) for heading, group in headings.items())
+    yield format_table(("group", "purpose"), rows)
+    for heading, group in headings.items():
+        yield f"### {heading}"
+        yield from describe_members(owner, (member for member in members if member.name in group.names), level=4)
 
 
 def describe_module(page: ApiPage) -> Iterator[str]:
