@@ -17,6 +17,7 @@ from splitbrain.harness.campaign.plan.schema import Plan
 from splitbrain.harness.campaign.rotation import define_cells, list_first_jobs
 from splitbrain.harness.campaign.timetable import Timetable
 from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.layers import crashes_first_start
 from splitbrain.harness.definition.options import MIXED, MIXED_RATES, Options
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.option import is_exploring
@@ -150,7 +151,7 @@ def _estimate_cell(cell: Cell, seeds: Sequence[int], earlier_s: Sequence[float],
     tests = [define(options, seed, given=given) for seed in sample]
     prolonged_s = sum(max(test.time_limit_s - options.time_limit, 0) for test in tests)
     named_s = sum(
-        _guess_preload_s(test, test.preload) for test in tests if test.preload and not test.crashes_first_start
+        _guess_preload_s(test, test.preload) for test in tests if test.preload and not crashes_first_start(test)
     )
     drawn_s = sum(_guess_preload_s(test, _DRAWN_KEYS) for test in tests if test.draws_preload)
 

@@ -50,6 +50,7 @@ from splitbrain.harness.clients.base import is_timeout_error
 from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, HISTORY_CHECK, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
+from splitbrain.harness.definition.layers import tests_first_start
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.history import INTERRUPTED, list_successful_nodes, read_calls, recorded_faults
@@ -313,7 +314,7 @@ def _name_earlier_crashes(
         check = name_point(check, find_last_hit(faults, observations.rounds, onset_s, suspects))
         earlier = list_earlier_faults(faults, onset_s)
         check = name_killed_helpers(check, earlier)
-        return name_unsynced_files(check, earlier) if test.tests_first_start else check
+        return name_unsynced_files(check, earlier) if tests_first_start(test) else check
 
     return {name: explain(name, check) for name, check in checks.items()}
 

@@ -12,6 +12,13 @@ from msgspec import UNSET
 from splitbrain.harness.agent.data_files import is_glob
 from splitbrain.harness.definition import options, profiles
 from splitbrain.harness.definition.command_lines import user_code_flags
+from splitbrain.harness.definition.layers import (
+    disk_layer_request,
+    has_link_fault,
+    names_points,
+    needs_disk_layer,
+    needs_link_layer,
+)
 from splitbrain.harness.definition.options import MAX_SECONDS, MIN_INTERVAL_S
 from splitbrain.harness.definition.preload import find_preload_obstacle
 from splitbrain.harness.definition.test import (
@@ -83,7 +90,7 @@ def validate_test(test: Test, *, runs_own_code: bool = False) -> Test:
 
 def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> Iterator[str]:
     """Validate what the test asks of exploration and of crash points. `custom` is as in `parse_nemesis`."""
-    if test.environment == "sim" and (request := test.disk_layer_request):
+    if test.environment == "sim" and (request := disk_layer_request(test)):
         yield f"the simulator has no {request}; use --env local or docker"
     if not test.explore:
         return
@@ -141,9 +148,9 @@ def _find_helper_problems(test: Test) -> Iterator[str]:
     """Yield a message for each fault that aims at a helper which the system lacks, or which it cannot hit."""
     system = test.system_class
     hint = "list the service that holds the nodes' state in the adapter's `helpers`"
-    if test.has_link_fault and not test.has_helpers:
+    if has_link_fault(test) and not test.has_helpers:
         yield f"--nemesis {LinkFault.name}: {system.name} has no helper that it could hit; {hint}"
-    if test.names_points and not (test.needs_disk_layer or test.needs_link_layer):
+    if names_points(test) and not (needs_disk_layer(test) or needs_link_layer(test)):
         yield f"--nemesis: a fault waits for a request, but {system.name} has no helper; {hint}"
     for name, request in test.list_fault_requests():
         if HELPER not in request:

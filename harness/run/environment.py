@@ -14,7 +14,14 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from splitbrain.harness.cleanup import undo_log
-from splitbrain.harness.definition.test import CRASH_POINTS, Test
+from splitbrain.harness.definition.layers import (
+    CRASH_POINTS,
+    needs_disk_layer,
+    needs_link_layer,
+    required_of_disk_layer,
+    select_layers,
+)
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.environments.sim.programs import support
@@ -73,8 +80,8 @@ def choose(name: str) -> tuple[str, str]:
 
 def choose_layers(test: Test, system: System, wants_disk_layer: bool = False) -> frozenset[str]:
     """Return the layers that the nodes are to run under."""
-    layers = frozenset(test.select_layers(system)) | ({"link"} if test.needs_link_layer else frozenset())
-    return layers | {"disk"} if test.needs_disk_layer or wants_disk_layer else layers
+    layers = frozenset(select_layers(test, system)) | ({"link"} if needs_link_layer(test) else frozenset())
+    return layers | {"disk"} if needs_disk_layer(test) or wants_disk_layer else layers
 
 
 def needs_data(test: Test, layers: frozenset[str]) -> bool:
@@ -143,8 +150,8 @@ def _require_faults(
 ) -> None:
     """Raise the `UsageError` that the run would raise once its cluster has formed."""
     select_run_faults(test, system, test.environment, capabilities, obstacles)
-    request = test.required_of_disk_layer
-    if Capability.DISK in obstacles and (request or (test.needs_disk_layer and test.names_profile)):
+    request = required_of_disk_layer(test)
+    if Capability.DISK in obstacles and (request or (needs_disk_layer(test) and test.names_profile)):
         raise UsageError(f"{request or CRASH_POINTS} are not possible: {obstacles[Capability.DISK]}")
 
 

@@ -6,6 +6,13 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from splitbrain.harness.definition.layers import (
+    names_points,
+    needs_disk_layer,
+    needs_link_layer,
+    required_of_disk_layer,
+    select_layers,
+)
 from splitbrain.harness.definition.leases import choose_long_outage_s
 from splitbrain.harness.definition.profiles import HOLDING_FAULTS
 from splitbrain.harness.definition.test import Test
@@ -45,15 +52,15 @@ async def select_session_faults(session: Session) -> tuple[Sequence[RecurringFau
         with_specs, session.system, environment.name, environment.capabilities, obstacles
     )
 
-    layers = test.select_layers(session.system)
-    if test.needs_disk_layer:
+    layers = select_layers(test, session.system)
+    if needs_disk_layer(test):
         layers |= {DiskFault.name}
-    if test.needs_link_layer:
+    if needs_link_layer(test):
         layers |= {LinkFault.name}
     session.observations.layers = {name: obstacles.get(fault_type(name).capability) for name in sorted(layers)}
-    if (request := test.required_of_disk_layer) and (reason := await session.cluster.describe_missing_points()):
+    if (request := required_of_disk_layer(test)) and (reason := await session.cluster.describe_missing_points()):
         raise UsageError(f"{request} are not possible: {reason}")
-    if test.names_points and environment.points is None:
+    if names_points(test) and environment.points is None:
         reason = await session.cluster.describe_missing_points(at_requests=True)
         raise UsageError(f"points at requests are not possible: {reason}")
     return faults, skipped | list_unexplored(test)
@@ -97,7 +104,7 @@ def select_run_faults(
     `capabilities` and `obstacles` are those of the named environment. Raises `UsageError` if the user named a fault
     that cannot be injected.
     """
-    layers = test.select_layers(system)
+    layers = select_layers(test, system)
     omitted = describe_omitted(system, test.clock, layers)
     hints: dict[str, str] = {capability: omitted[name] for name in omitted for capability in layer_capabilities([name])}
     optional = {

@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from splitbrain.harness.checks.results import Results
+from splitbrain.harness.definition.layers import crashes_first_start
 from splitbrain.harness.definition.options import RANDOM_TUNING
 from splitbrain.harness.definition.presets import describe_profile
 from splitbrain.harness.definition.profiles import PROFILES
@@ -73,7 +74,7 @@ def run_here(
         environment = create_environment(test, system, directory.path, say)
         _warn_about_test(test, system, environment.warnings)
         may_leak = environment.is_simulated and environment.has_processes
-        is_repeated = may_leak and repeats_failure and not test.crashes_first_start
+        is_repeated = may_leak and repeats_failure and not crashes_first_start(test)
         run_again = partial(_run_again, test, say) if is_repeated else None
         renew = partial(_renew, test, system, clock_base, directory, say)
         with watch(environment):

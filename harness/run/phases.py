@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from contextlib import closing
 
+from splitbrain.harness.definition.layers import tests_first_start
 from splitbrain.harness.run.actors import Actors, create_actors, probe_undisturbed_cluster
 from splitbrain.harness.run.copies import select_closing_faults
 from splitbrain.harness.run.final_phase import FinalPhase
@@ -45,7 +46,7 @@ async def run_phases(session: Session, source: RoundSource) -> None:
         final_phase = FinalPhase(session, actors, await select_closing_faults(session))
         with closing(actors.nemesis):
             # A test of the first start may need the very first update, so its source decides when to probe.
-            if not session.test.tests_first_start:
+            if not tests_first_start(session.test):
                 await probe_undisturbed_cluster(session, actors)
             await preload_keys(session, actors)
             session.note_beginning()

@@ -14,6 +14,7 @@ from splitbrain.harness.checks.completeness import is_untested
 from splitbrain.harness.checks.exercised import Request
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.cluster.ledger import NEMESIS_CHECK
+from splitbrain.harness.definition.layers import crashes_first_start
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.rounds.first_start import CrashedStart, UndisturbedStart
@@ -46,7 +47,7 @@ class ClusterSeries:
         scripts = self._scripts
         if scripts is None or not self._test.has_rounds:
             return TimedRound(session)
-        if not self._test.crashes_first_start:
+        if not crashes_first_start(self._test):
             return ScriptedRounds(session, scripts)
         if not self.clusters:
             return UndisturbedStart(session, scripts)
@@ -62,7 +63,7 @@ class ClusterSeries:
 
     def needs_another_cluster(self) -> bool:
         latest = self.clusters[-1]
-        if self._scripts is None or not self._test.crashes_first_start or not _has_passed(latest):
+        if self._scripts is None or not crashes_first_start(self._test) or not _has_passed(latest):
             return False
         if len(self.clusters) == 1:
             # That cluster started undisturbed. The time limit counts from now, when the crashes begin.

@@ -10,6 +10,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from splitbrain.harness.definition.builder import fix_tuning, with_schedule
+from splitbrain.harness.definition.layers import needs_disk_layer
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments import AUTO
@@ -87,7 +88,7 @@ def uses_simulator(recorded: Test, environment: str | None = None, system: str |
     if recorded.environment == SimEnvironment.name:
         return True
     is_built_in = system in (None, recorded.system) and can_simulate(recorded.system) and not recorded.client
-    return is_built_in and not (recorded.needs_disk_layer or recorded.needs(Capability.DATA))
+    return is_built_in and not (needs_disk_layer(recorded) or recorded.needs(Capability.DATA))
 
 
 def _confirm_test(artefact: Artefact, request: Request) -> Test:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.disk_layer.operations import DURABLE
 from splitbrain.harness.checks.exercised import SIZES
+from splitbrain.harness.definition.layers import tests_first_start
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.failures.signature import signature_of
@@ -195,7 +196,7 @@ class Document:
         steps = self._drop_earlier_events(events, max(0, first_evidence - _EARLIER_EVENTS))
         legend = " `*` marks the evidence." if evidence_indexes else ""
         yield "## Steps"
-        if self._test.preload and not self._test.tests_first_start:
+        if self._test.preload and not tests_first_start(self._test):
             yield f"First, clients write {self._test.preload} keys, once each."
         omissions = self._results.omissions
         if omissions is not None and SIZES not in omissions:

@@ -12,6 +12,7 @@ from splitbrain.harness.agent.link_layer.names import parse_point
 from splitbrain.harness.checks.exercised import Request
 from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.definition import profiles
+from splitbrain.harness.definition.layers import crashes_first_start
 from splitbrain.harness.definition.profiles import Situation
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.variation import find_situation
@@ -293,7 +294,7 @@ class PointRounds:
         # Some actions may have no points at all.
         action_count = len(list_items(self._situation)) if self._profile == profiles.ACTIONS else 0
         has_too_many_misses = len(self._misses) >= MAX_INCOMPLETE_ROUNDS + action_count
-        if has_too_many_misses and (self._test.crashes_first_start or not self.hits):
+        if has_too_many_misses and (crashes_first_start(self._test) or not self.hits):
             return f"no episode reached a point; in the last, {self._misses[-1]}"
         return None
 
@@ -311,7 +312,7 @@ class PointRounds:
 
     @property
     def can_play_again(self) -> bool:
-        return self._test.crashes_first_start or WORKLOADS.find(self._test.workload).is_repeatable
+        return crashes_first_start(self._test) or WORKLOADS.find(self._test.workload).is_repeatable
 
     @property
     def guess_s(self) -> float:

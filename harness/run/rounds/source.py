@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 
+from splitbrain.harness.definition.layers import tests_first_start
 from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.actors import Actors
@@ -27,7 +28,7 @@ class RoundSource(ABC):
 
     def prepare_start(self) -> None:
         """Tell the environment what to watch while the nodes start."""
-        if self._session.test.tests_first_start:
+        if tests_first_start(self._session.test):
             # This watch holds no node. It only keeps the environment from making the writes of the first start durable.
             self._session.environment.first_start_watch = PointWatch((), "")
 

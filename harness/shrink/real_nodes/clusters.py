@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.observations import measure_rounds
 from splitbrain.harness.checks.results import Results
+from splitbrain.harness.definition.layers import crashes_first_start
 from splitbrain.harness.definition.test import MAX_SEED, Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -99,7 +100,7 @@ class FreshClusters:
 
     def _has_ended_at_failure(self, results: Results) -> bool:
         """Return whether the run had a failure that it could not continue past."""
-        if self._test.crashes_first_start:  # the next cluster would replace the files of the failed one
+        if crashes_first_start(self._test):  # the next cluster would replace the files of the failed one
             return bool(results.failed_checks)
         return "recovery" in results.failed_checks
 

@@ -9,6 +9,7 @@ from splitbrain import simulate
 from splitbrain.harness.campaign.plan.expand import expand_cells
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.definition.builder import define, format_command
+from splitbrain.harness.definition.layers import select_layers
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.profiles import COMMON_PROFILES, DISK_PROFILES
 from splitbrain.harness.definition.test import Test
@@ -64,7 +65,7 @@ def test_profiles_can_be_chosen_and_excluded():
 def test_an_excluded_fault_is_in_no_profile(fault):
     tests = [explore(seed, f"explore,-{fault}") for seed in range(10)]
     assert not any(spec.name == fault for test in tests for spec in test.nemesis)
-    assert not any(fault in test.select_layers(test.new_system()) for test in tests)
+    assert not any(fault in select_layers(test, test.new_system()) for test in tests)
 
 
 @pytest.mark.integration
@@ -84,7 +85,7 @@ def test_a_fault_that_the_user_names_overrides_the_adapter():
 
 def test_the_mix_has_clock_faults_but_all_still_has_none():
     mix, every = explore(nemesis="explore:mix"), explore(nemesis="all")
-    assert (mix.select_layers(mix.new_system()), every.select_layers(every.new_system())) == ({"clock"}, set())
+    assert (select_layers(mix, mix.new_system()), select_layers(every, every.new_system())) == ({"clock"}, set())
 
 
 def test_load_has_no_faults_and_never_stress_settings():

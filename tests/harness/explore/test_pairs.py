@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.builder import define, node_names
+from splitbrain.harness.definition.layers import select_layers
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.explore import conditions, pairs
@@ -127,7 +128,7 @@ def test_conditions_use_no_fault_that_is_excluded_or_limited(nemesis, expected):
     options = Options(env="local", nodes=3, system=f"{SUPPORT}/toys/operated_store.py:Operated", nemesis=nemesis)
     elections = next(test for seed in range(1, 13) if (test := define(options, seed)).profile == "elections")
     assert {spec.name for spec in elections.nemesis} - {"partition", "pause", "kill", "restart"} == expected
-    assert ("clock" in elections.select_layers(elections.system_class)) == ("clock" in expected)
+    assert ("clock" in select_layers(elections, elections.system_class)) == ("clock" in expected)
 
 
 def test_the_first_seed_sweeps_the_actions():

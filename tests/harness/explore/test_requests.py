@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.checks.points import list_point_rows
 from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.layers import needs_link_layer
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.profiles import PROFILES, RECOVERY, REQUESTS
 from splitbrain.harness.explore.requests import OUTCOMES, RequestSweep
@@ -117,4 +118,4 @@ def test_the_profile_and_the_proxy_need_the_fault(nemesis, has_requests):
     options = Options(system=ADAPTER, env="local", nodes=3, nemesis=nemesis)
     tests = [define(options, seed) for seed in range(len(PROFILES))]
     assert (REQUESTS in {test.profile for test in tests}) == has_requests
-    assert any(test.needs_link_layer for test in tests) == has_requests
+    assert any(needs_link_layer(test) for test in tests) == has_requests
