@@ -51,7 +51,7 @@ def check_stats(
     """
     attempts = Counter(event.f for event in events if event.type == "invoke")
     answered = {event.f for event in events if event.type == "ok" or event.error in ANSWERS}
-    if not attempts:
+    if not attempts or test.operations == ():  # the audit has operations of its own
         return Check(Verdict.UNKNOWN, "no operation was attempted")
     if test.operations is not None and answered:
         # The only write of a scripted test may go to a partitioned leader, which correctly never answers it.

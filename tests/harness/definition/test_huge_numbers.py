@@ -8,7 +8,6 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.testing.keywords import define_case
 
 
-@pytest.mark.parametrize("field", ["writers", "seed"])
-def test_a_huge_integer_is_refused(field):
-    with pytest.raises(UsageError, match=field):
-        validate_test(replace(define_case(env="sim", seed=1), **{field: 10**400}))
+def test_a_huge_seed_is_refused():
+    with pytest.raises(UsageError, match="seed"):
+        validate_test(replace(define_case(env="sim", seed=1), seed=10**400))

@@ -45,7 +45,6 @@ def build_situation(nodes=3, has_leader=True, has_failover=True, excluded=()):
         custom=CUSTOM,
         custom_with_stop=["freeze"],
         disruptive=["freeze"],
-        has_conditions=True,
     )
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import msgspec
 import pytest
 
 from splitbrain import FaultWindow, ScheduledOperation, simulate
-from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.artefact import build_artefact, read_artefact
@@ -22,32 +23,34 @@ def invocations(run):
     return [(one.time - run.results.began_ns, one.process, one.f) for one in run.events if one.type == "invoke"]
 
 
-def test_clients_do_what_is_listed_and_then_the_final_reads():
+def test_clients_do_what_is_listed_and_then_the_audit():
     listed = [{"time_ns": 300 * MS, "client": 4, "f": "read", "key": "x"}, ScheduledOperation(MS, 1, "write", "x", 7)]
     run = simulate(operations=listed, **SMALL)
     run.assert_valid()
-    *main, (final_ns, _, _) = invocations(run)
-    assert (main, final_ns >= 1000 * MS) == ([(MS, 1, "write"), (300 * MS, 4, "read")], True)
-    assert [one.result for one in run.history if one.f == "read"] == [7, 7]
+    write, read, (audit_ns, _, _), *_ = invocations(run)
+    assert (write, read) == ((MS, 1, "write"), (300 * MS, 4, "read"))
+    assert audit_ns >= 1000 * MS
+    assert [one.result for one in run.history if one.f == "read" and one.key == "x"][:2] == [7, 7]
 
 
 def test_a_busy_client_delays_only_itself_and_the_time_limit_drops_nothing():
     listed = [ScheduledOperation(2000 * MS, client, "write", 0, value) for value, client in enumerate([0, 0, 1])]
-    first, other, second, _ = invocations(simulate(operations=listed, **SMALL))
+    first, other, second, *_ = invocations(simulate(operations=listed, **SMALL))
     assert (first, other) == ((2000 * MS, 0, "write"), (2000 * MS, 1, "write"))
     assert second[0] > 2000 * MS
 
 
 @pytest.mark.integration
 @pytest.mark.parametrize("workload", Raft.workloads)
-def test_the_operations_of_a_run_repeat_it(workload):
-    def seen(run):
-        own = [one for one in run.events if one.process != NEMESIS and one.time < run.results.began_ns + 3000 * MS]
-        return [msgspec.structs.replace(one, index=0) for one in own]
+def test_the_operations_of_a_run_can_be_repeated(workload):
+    def count(run):
+        return Counter((op.client, op.f, op.key, repr(op.value)) for op in run.operations)
 
     options = {"seed": 2, "nodes": 3, "time_limit": 3, "rate": 20, "workload": workload}
     first = simulate(nemesis="partition,kill", interval=2, **options)
-    assert seen(simulate(schedule=first.schedule, operations=first.operations, **options)) == seen(first) != []
+    second = simulate(schedule=first.schedule, operations=first.operations, **options)
+    second.assert_valid()
+    assert count(second) == count(first) != {}
 
 
 def test_an_artefact_keeps_operations_and_the_times_of_faults(tmp_path):

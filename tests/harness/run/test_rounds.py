@@ -81,10 +81,11 @@ def test_every_workload_is_valid_in_rounds(workload):
 def test_each_round_has_new_keys_and_all_are_read_at_the_end():
     run = play(["wait 500ms"], time_limit=1)
     rounds, invocations = run.results.rounds, [event for event in run.events if event.type == "invoke"]
-    keys = [{op.key for op in invocations if played.begin <= op.time / 1e9 < played.end} for played in rounds]
+    updates = [op for op in invocations if op.f != "read"]  # an audit also reads keys of earlier rounds
+    keys = [{op.key for op in updates if played.begin <= op.time / 1e9 < played.end} for played in rounds]
     assert len(keys) > 1
     assert sum(map(len, keys)) == len(set().union(*keys))
-    assert {op.key for op in invocations if op.time / 1e9 >= rounds[-1].end} == set().union(*keys)
+    assert {op.key for op in invocations if op.time / 1e9 >= rounds[-1].end} >= set().union(*keys)
 
 
 def test_a_custom_workload_that_does_not_allow_rounds_gets_one(tmp_path, capsys):

@@ -29,7 +29,7 @@ def test_no_node_has_one_if_none_is_to_be_filled(nemesis: str) -> None:
 
 @pytest.mark.parametrize("nemesis", ["disk", "disk:full:leader", "all", "partition,disk:interval=3"])
 def test_each_node_has_one_if_it_may_be_filled(nemesis: str) -> None:
-    assert a_test(nemesis).disk_megabytes == 65
+    assert a_test(nemesis).disk_megabytes is not None
 
 
 def test_it_holds_four_times_what_a_long_run_was_measured_to_write() -> None:

@@ -128,7 +128,8 @@ def test_a_pair_loses_no_majority(simulated):
         replaced = await controller.begin(requested(MEMBERSHIP, kind="replace", target="one"))
         assert isinstance(replaced, Skipped)
         assert replaced.reason == "replace: too few of 2 nodes would be left"
-        assert is_proved((await controller.begin(requested(MEMBERSHIP, kind="remove", target="one"))).evidence)
+        removed = await controller.begin(requested(MEMBERSHIP, kind="remove", target="one", linger=0))
+        assert is_proved(removed.evidence)
         await controller.end("membership")
 
     simulated(test, count=2)
