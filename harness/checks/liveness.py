@@ -1,7 +1,7 @@
 """Whether a cluster answered its clients, and the violations of one that did not recover, stalled or crashed.
 
-Their rules are part of signatures, and must never change; see `checks.outcome`. Some rules are the sentences of
-an early release without their numbers, as in "not healthy s after". `failures.signature` rewords them for display.
+Their rules are part of signatures, and must never change; see `checks.outcome`. Some rules are sentences without
+their numbers, as in "not healthy s after". `failures.signature` rewords them for display.
 
 A stall is a period in which no fault was active, but client operations kept failing.
 
@@ -27,7 +27,6 @@ from splitbrain.harness.checks.outcome import MAX_STORED_KEYS, DescribedViolatio
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.clients.cas_objects import CONTENDED
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.failures.signature import without_details
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.systems.base import Problem
@@ -124,7 +123,6 @@ def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_
         keys,
         limit_s,
         problem=str(problem),  # a `Problem` cannot be encoded
-        legacy_rule=f"{rule} {joined.legacy_rule}".strip(),
         hint=None if has_exits else _RECOVERY_HINT,
     )
 
@@ -157,14 +155,12 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str, evi
     names = ", ".join(map(str, keys[:_MAX_PRINTED_KEYS]))
     more = f" (and {len(keys) - _MAX_PRINTED_KEYS} more)" if len(keys) > _MAX_PRINTED_KEYS else ""
     noun = "key" if len(keys) == 1 else "keys"
-    rule = f"liveness keys were not served s after the last {last_event}"
     return _build_liveness_violation(
-        rule,
+        f"liveness keys were not served s after the last {last_event}",
         f"the cluster did not recover. {limit_s:g} s after the last {last_event} "
         f"{_format_key_count(keys)} not served: {noun} {names}{more}{evidence}.",
         keys,
         limit_s,
-        legacy_rule=f"{rule} {without_details(names)}".strip(),
         hint=_RECOVERY_HINT,
     )
 
@@ -235,10 +231,7 @@ def crash_violation(crash: Exit) -> DescribedViolation:
     rule = "a node exited by itself"
     ending = crash.ending
     code = "" if ending.code == _UNCAUGHT_EXCEPTION else f" with code {ending.code}"
-    legacy_rule = f"{rule} {without_details(ending.words or '')}".strip()
-    return DescribedViolation(
-        f"{rule}{code}{format_exception_suffix(ending.words)}", time_ns=crash.latest_ns, legacy_rule=legacy_rule
-    )
+    return DescribedViolation(f"{rule}{code}{format_exception_suffix(ending.words)}", time_ns=crash.latest_ns)
 
 
 def _format_key_count(keys: Sequence[Key]) -> str:
@@ -253,7 +246,6 @@ def _build_liveness_violation(
     limit_s: float,
     problem: str | None = None,
     lasting: Sequence[str] = (),
-    legacy_rule: str | None = None,
     hint: str | None = None,
 ) -> LivenessViolation:
     return LivenessViolation(
@@ -264,7 +256,6 @@ def _build_liveness_violation(
         unserved=keys[:MAX_STORED_KEYS],
         unserved_count=len(keys),
         lasting=lasting,
-        legacy_rule=legacy_rule,
         hint=hint or msgspec.UNSET,
     )
 

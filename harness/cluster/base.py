@@ -17,7 +17,6 @@ from splitbrain.harness.cluster.membership import Members, SingleMembers
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Deployment, Environment, Node, NodeObservation, Pair
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.failures.signature import without_details
 from splitbrain.harness.nodes.runtime import find_own_location
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.safety.escape import short
@@ -312,10 +311,9 @@ class Cluster(LiveNodes):
                     f"{', '.join(same)} {label}: {quote}" for quote, same in _group_by_line(group, quotes).items()
                 ),
                 rule="and a node exited",
-                legacy_rule=f"ended and last printed {without_details(text)}".strip(),
                 endings=[endings[node][-1]._replace(words=last_lines[node]) for node in group if endings[node]],
             )
-            for text, group in _group_by_line(nodes, last_lines).items()
+            for group in _group_by_line(nodes, last_lines).values()
         ]
 
 
@@ -345,5 +343,4 @@ def _find_lagging_nodes(statuses: Mapping[Node, NodeStatus], target_by_term: dic
     return Problem(
         f"the leader's log had {last} entries, but the log of {', '.join(behind)}",
         rule="a follower did not catch up",
-        legacy_rule=f"the leader's log had entries but that of{' ends at' * len(behind)}",
     )

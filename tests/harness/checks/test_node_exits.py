@@ -9,7 +9,7 @@ from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.checks.liveness import crash_violation
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.failures.signature import all_signatures, legacy_signature
+from splitbrain.harness.failures.signature import all_signatures
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.testing.keywords import define_case
 from support.samples.observations import examined, judge_run
@@ -100,15 +100,6 @@ def test_a_node_whose_ending_is_unknown_is_still_reported():
     assert rule.endswith("no answer from and a node exited")
 
 
-def test_the_legacy_signature_is_that_of_earlier_releases():
-    check = recovery(n1=(ABORTED, "panic: block 7"), n2=(1, "panic: block 7"), n3=(1, None))
-    assert legacy_signature("recovery", check).rule == (
-        "liveness the cluster was not healthy s after the last operation no answer from "
-        "ended and last printed panic block ended and last printed nothing"
-    )
-
-
 def test_the_built_in_raft_has_an_unusual_exit_code_in_its_signature():
     usual, unusual = (crash_violation(Exit("n1", decode_exit_status(7, code), 0, 0)) for code in (1, 3))
     assert (usual.rule, unusual.rule) == ("a node exited by itself", "a node exited by itself with code 3")
-    assert usual.legacy_rule == unusual.legacy_rule == "a node exited by itself"

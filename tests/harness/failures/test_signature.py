@@ -186,20 +186,10 @@ def test_a_value_removes_no_words_that_it_only_shares_with_a_message(reason, res
     assert signature_of("linearizable", custom_check(reason, result)).rule == reason
 
 
-def test_log_lines_paths_and_key_names_are_only_in_legacy_signatures():
-    def signatures(violation):
-        check = failed_check([CheckFailure("", "", violation)])
-        return signature_of("check", check).rule, legacy_signature("check", check).rule
-
+def test_log_lines_and_paths_are_in_no_signature():
     crash = crash_violation(Exit("n1", ProcessExit(1, 1, words="OSError: cannot open /srv/wal"), 0, 0))
-    assert signatures(crash) == (
-        "a node exited by itself OSError",
-        "a node exited by itself OSError cannot open /srv/wal",
-    )
-    rule = "liveness keys were not served s after the last operation"
-    assert signatures(unserved_violation(["stock"], 60, "operation")) == (rule, f"{rule} stock")
-    rule = "liveness the cluster was not healthy s after the last operation no file"
-    assert signatures(unhealthy_violation("no file /srv/wal", [], 60, "operation")) == (rule, f"{rule} /srv/wal")
+    assert crash.rule == "a node exited by itself OSError"
+    assert unhealthy_violation("no file /srv/wal", [], 60, "operation").rule.endswith(" no file")
 
 
 def test_a_signature_is_one_line_for_people():
