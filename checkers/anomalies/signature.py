@@ -1,12 +1,7 @@
 """Name the rule that a violation breaks, and its shape: what two violations caused by the same bug have in common.
 
 Signatures are made from the rule and the shape, and baselines store signatures, so the answer for a given violation
-must not change, unless `harness.failures.signature` relates the new answer to the old answer. Neither contains anything
-that varies by chance: keys, values, times, processes or error messages.
-
-The legacy rule and shape are what earlier releases gave a violation. Their baselines and artefacts store both,
-so the answer for a given violation must never change. Shapes may contain results and error messages, and a lost write
-looks like a stale read, so new signatures use `find_violated_rule`.
+must not change. Neither contains anything that varies by chance: keys, values, times, processes or error messages.
 """
 
 from json import dumps
@@ -43,21 +38,19 @@ class BrokenRule(NamedTuple):
     shape: str
 
 
-def legacy_rule(violation: Violation) -> BrokenRule:
-    """Return the rule that the operations of the violation break together, and their shape."""
+def _find_version_rule(violation: Violation) -> str | None:
+    """Return the rule about versions that the operations of the violation break together, if there is one."""
     blocked = violation.blocked
-    kind = _describe_legacy_kind(blocked)
     version = _get_version(blocked)
+    if version is None:
+        return None
     others = [op for op in violation.rows if op.call_rank != blocked.call_rank]
-    versions = [_get_version(op) for op in others]
-    if version is not None:
-        same_version = (op for op, other_version in zip(others, versions, strict=True) if other_version == version)
-        if any(_format_register_value(op) != _format_register_value(blocked) for op in same_version):
-            return BrokenRule("two values under one version", kind)
-        if len(others) == 1 and versions[0] is not None:
-            return BrokenRule(f"a version goes {'back' if version < versions[0] else 'ahead'}", kind)
-    kinds = sorted({_describe_legacy_kind(op) for op in others})
-    return BrokenRule(UNEXPLAINED, f"{kind} after {', '.join(kinds)}".strip())
+    same_version = (op for op in others if _get_version(op) == version)
+    if any(_format_register_value(op) != _format_register_value(blocked) for op in same_version):
+        return "two values under one version"
+    if len(others) == 1 and (other_version := _get_version(others[0])) is not None:
+        return VERSION_GOES_BACK if version < other_version else "a version goes ahead"
+    return None
 
 
 def _get_version(operation: Operation) -> int | None:
@@ -65,16 +58,8 @@ def _get_version(operation: Operation) -> int | None:
     return None if operation.status == "info" else operation.version
 
 
-def _describe_legacy_kind(operation: Operation) -> str:
-    """Return the name of the operation, with its outcome unless that is usual."""
-    outcome = _format_outcome(operation)
-    return str(operation.f) if outcome == "ok" or operation.f == "read" else f"{operation.f} {outcome}"
-
-
 def _format_outcome(operation: Operation) -> str:
-    """Return "?" if the operation is indeterminate, its error if it failed, and otherwise its result or "ok"."""
-    if operation.status == "info":
-        return "?"
+    """Return the error of a completed operation if it failed, and otherwise its result or "ok"."""
     if operation.status == "fail":
         return operation.error or "failed"
     return _format_json(to_json_value(operation.result)) if has_result(operation) else "ok"
@@ -115,7 +100,7 @@ def find_violated_rule(violation: Violation) -> BrokenRule:
         return BrokenRule(str(AnomalyName.DIRTY_READ), "concurrent writes")
     # Versions say nothing if an erase may have restarted them.
     compares_versions = anomaly not in _CLEARER_THAN_VERSIONS and not any(map(is_erase, violation.window))
-    if compares_versions and (rule := legacy_rule(violation).rule) != UNEXPLAINED:
+    if compares_versions and (rule := _find_version_rule(violation)):
         return BrokenRule(rule, kind)
     if anomaly is AnomalyName.STALE_READ and model is not None and model.datatype in VERSIONED_REGISTERS:
         return BrokenRule(VERSION_GOES_BACK, kind)

@@ -56,14 +56,13 @@ _NEED_EXACT_STATES = (
 class InvariantViolation(msgspec.Struct, frozen=True):
     """A violated property, and the records that show it, each as `<node>/trace.jsonl:<line> <record>`.
 
-    `rule` identifies the violation in failure signatures, as `legacy_rule` did in earlier releases.
+    `rule` identifies the violation in failure signatures.
     """
 
     property: Property
     rule: str
     sentence: str
     events: tuple[str, ...]
-    legacy_rule: str = ""
 
     def __str__(self) -> str:
         title, section = self.property.value
@@ -138,7 +137,7 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
             nodes = [traces.where(place)[0] for place in places or [0]]
             texts = finding.rule(), finding.sentence({**facts, "first_node": nodes[0], "last_node": nodes[-1]})
             first_by_property[finding.property] = InvariantViolation(
-                finding.property, *texts, _quote_records(traces, places), finding.legacy_rule(facts)
+                finding.property, *texts, _quote_records(traces, places)
             )
     violations = tuple(sorted(first_by_property.values(), key=lambda violation: violation.property in _LISTED_LAST))
     if violations:

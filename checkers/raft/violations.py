@@ -38,7 +38,7 @@ class Property(Enum):
 class Finding(Enum):
     """A violated property, the rule that identifies it in signatures, and the sentence that explains it.
 
-    Both strings are templates for facts such as `{node}`. `{names}` is a list of nodes.
+    The sentence is a template for facts such as `{node}`. `{names}` is a list of nodes.
     """
 
     TWO_VOTES = (
@@ -58,7 +58,7 @@ class Finding(Enum):
     )
     ELECTED_BY_FEW = (
         Property.ELECTED_BY_MAJORITY,
-        "Election by a Majority leads term with the durable votes of {names}alone",
+        "Election by a Majority leads term with the durable votes of alone",
         "{node} leads term {term} with the durable votes of {names} alone",
     )
     ELECTED_WITHOUT_ENTRY = (
@@ -185,7 +185,7 @@ class Finding(Enum):
     )
     COMMITTED_BY_FEW = (
         Property.DURABLE_MAJORITY,
-        "Commitment by a Durable Majority committed entry when it was durable on {names}alone",
+        "Commitment by a Durable Majority committed entry when it was durable on alone",
         "{node} committed entry {entry} when it was durable on {names} alone",
     )
     TWO_CHANGES = (
@@ -248,12 +248,7 @@ class Finding(Enum):
 
     def rule(self) -> str:
         """Return the rule for a signature. It has none of the facts, which vary by chance."""
-        return self.value[1].format_map({"names": ""})
-
-    def legacy_rule(self, facts: Mapping[str, object]) -> str:
-        """Return the rule of earlier releases, which reflects the number of `names`."""
-        names = _names(facts)
-        return self.value[1].format_map({"names": "and " * (len(names) - 1) if names else "nobody "})
+        return self.value[1]
 
     def sentence(self, facts: Mapping[str, object]) -> str:
         """Return the finding's message, with `facts` filled into its template."""

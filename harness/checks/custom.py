@@ -12,7 +12,6 @@ from typing import Any
 from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.result import Failure, Verdict
 from splitbrain.harness.checks.outcome import (
-    CUSTOM_FAILURES,
     MAX_REASON_LENGTH,
     Check,
     CheckFailure,
@@ -129,7 +128,7 @@ def _convert_result(declared: Declared, result: object) -> Check:
         return Check(Verdict.VALID, "the check passed")
     if isinstance(result, list | tuple) and all(isinstance(item, Failure) for item in result):
         failures, is_complete = convert_failures(result, f"the check {declared.name} failed: ")
-        return failed_check(failures, CUSTOM_FAILURES, is_complete)
+        return failed_check(failures, is_complete)
     if result is False:
         return _build_failed_row(declared.name, f"it returned False{_locate(declared)}")
     if isinstance(result, str) and result.strip():

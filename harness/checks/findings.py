@@ -184,7 +184,7 @@ def report_obligations(obligations: Sequence[Obligation]) -> Findings:
     findings = sum(map(_derive_findings, obligations), Findings(obligations=tuple(obligations)))
     if not findings.unserved_keys:
         return findings
-    # Keys that no node serves explain most other failures, and baselines know that signature.
+    # Keys that no node serves explain most other failures.
     served_kinds = {obligation.kind for obligation in obligations if obligation.outcome == MET}
     independent = [each for each in obligations if each.topic in (ONE_NODE, SIZE) and each.kind in served_kinds]
     unexplained = sum(map(_derive_findings, independent), Findings()).failures

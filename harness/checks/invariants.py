@@ -11,7 +11,6 @@ import msgspec
 from splitbrain.checkers.raft.check import InvariantViolation, check_invariants
 from splitbrain.harness.checks.outcome import Check, CheckFailure, broken_invariants, crashed_check, failed_check
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.failures.signature import Identity
 from splitbrain.harness.nodes.runtime import Origin
 
 
@@ -33,7 +32,7 @@ def check_raft_invariants(traces: Path, nodes: Sequence[Node], origin: Origin | 
     date = partial(_date, clock=outcome.clock, origin=origin)
     failures = [CheckFailure(outcome.reason, outcome.render(), broken_invariants(outcome.violations, date(first)))]
     failures += [CheckFailure(f"{other}.", "", broken_invariants([other], date(other))) for other in others]
-    return failed_check(failures, Identity(first.legacy_rule))
+    return failed_check(failures)
 
 
 def _date(violation: InvariantViolation, clock: str | None, origin: Origin | None) -> int | None:

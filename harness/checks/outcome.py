@@ -26,11 +26,6 @@ MAX_CUSTOM_RULES = 50
 MAX_REASON_LENGTH = 500
 _MAX_DETAIL_LINES = 200
 
-CUSTOM_FAILURES = Identity("the check listed its failures")
-"""The legacy identity of a check that returned a list of failures. If this were the identity of the first failure, a
-baseline entry without a scope would accept all the other failures too.
-"""
-
 
 class BrokenInvariant(msgspec.Struct, frozen=True):
     """An invariant of Raft that did not hold."""
@@ -75,13 +70,9 @@ class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", t
     """The persistent faults that were still active."""
     time_ns: int | None = None
     """The time of the failure on the history's clock. Only a stall and a failed audit have a time."""
-    legacy_rule: str | None = None
-    """The rule that earlier releases gave the same violation."""
-    legacy_shape: str | msgspec.UnsetType = msgspec.UNSET
-    """The crash point that earlier releases blamed, if that point came after the violation."""
     hint: str | msgspec.UnsetType = msgspec.UNSET
-    """The part of the reason that advises the tester, which a bug report leaves out. For an old file, splitbrain finds
-    the advice in the `reason`.
+    """The part of the reason that advises the tester, which a bug report leaves out. If the results lack
+    `deciding_check`, splitbrain finds the advice in the `reason`.
     """
 
 
@@ -106,12 +97,8 @@ class DescribedViolation(Identity, frozen=True, kw_only=True, tag="told", tag_fi
 
     time_ns: int | None = None
     """The time of the failure on the history's clock, if that is known."""
-    legacy_rule: str | None = None
-    """The rule that earlier releases gave the same violation."""
-    legacy_shape: str | msgspec.UnsetType = msgspec.UNSET
-    """The crash point that earlier releases blamed, if that point came after the violation."""
     line: LogPosition | msgspec.UnsetType = msgspec.UNSET
-    """The line that matched a fatal pattern. For an old file, splitbrain reads the position from the `reason`."""
+    """The line that matched a fatal pattern. Without it, splitbrain reads the position from the `reason`."""
 
 
 AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | LivenessViolation | DescribedViolation
@@ -152,12 +139,6 @@ class CheckFailure(msgspec.Struct, frozen=True):
         return Identity(self.violation.rule, self.violation.shape)
 
     @property
-    def former_shape(self) -> str | None:
-        """The crash point that earlier releases put into the signature, if that is not its shape any more."""
-        shape = getattr(self.violation, "legacy_shape", None)
-        return shape if isinstance(shape, str) else None
-
-    @property
     def period(self) -> Period | None:
         """From the first to the last event that shows the violation. None if it has no time."""
         times: list[float | None]
@@ -179,8 +160,8 @@ class Check(msgspec.Struct, frozen=True):
     detail: str = ""
     """A longer description, which may have many lines, such as the table of a counterexample."""
     violation: AnyViolation | None = None
-    """The first violation that the check found. Its field `kind` names its format. Since 0.3.0, an unknown check can
-    have a violation too, if an uncertain excuse covers it.
+    """The first violation that the check found. Its field `kind` names its format. An unknown check can have a
+    violation too, if an uncertain excuse covers it.
     """
     isolation: Isolation | msgspec.UnsetType = msgspec.UNSET
     """For a history of transactions, the isolation levels that the history satisfies."""
@@ -188,14 +169,12 @@ class Check(msgspec.Struct, frozen=True):
     """One violation for each further signature that the check found."""
     is_complete: bool = True
     """False if the run may have further kinds of violation that the check has not listed."""
-    legacy: Identity | None = None
-    """The failure as earlier releases would have identified it, so that their baselines still match."""
     is_out_of_memory: bool = False
     """Whether the verdict is unknown because the checker ran out of memory."""
 
     @property
     def identity(self) -> Identity | None:
-        """The rule and shape of the first violation; None in the results of old versions."""
+        """The rule and shape of the first violation; None if the check has no `violation`."""
         return None if self.violation is None else Identity(self.violation.rule, self.violation.shape)
 
     @property
@@ -206,33 +185,20 @@ class Check(msgspec.Struct, frozen=True):
         return [CheckFailure(self.reason, self.detail, self.violation), *self.others]
 
 
-def failed_check(failures: Sequence[CheckFailure], legacy: Identity | None = None, is_complete: bool = True) -> Check:
-    """Return an invalid check with the first failure of each signature.
-
-    Its `legacy` is the first violation's `legacy_rule` if that is set, else the argument, else the first identity.
-    """
+def failed_check(failures: Sequence[CheckFailure], is_complete: bool = True) -> Check:
+    """Return an invalid check with the first failure of each signature."""
     distinct: dict[Identity, CheckFailure] = {}
     for failure in failures:
         distinct.setdefault(failure.identity, failure)
     first, *others = distinct.values()
-    if isinstance(first.violation, LivenessViolation | DescribedViolation) and first.violation.legacy_rule is not None:
-        legacy = Identity(first.violation.legacy_rule)
-    return Check(
-        Verdict.INVALID,
-        first.reason,
-        first.detail,
-        first.violation,
-        others=others,
-        is_complete=is_complete,
-        legacy=legacy or first.identity,
-    )
+    return Check(Verdict.INVALID, first.reason, first.detail, first.violation, others=others, is_complete=is_complete)
 
 
 def combine_rounds(earlier: Check, later: Check) -> Check:
     """Return the outcome of a check that ran after each of two rounds: the worse verdict, and all failures."""
     if earlier.failures and later.failures:
         is_complete = earlier.is_complete and later.is_complete
-        return failed_check([*earlier.failures, *later.failures], earlier.legacy, is_complete)
+        return failed_check([*earlier.failures, *later.failures], is_complete)
     if later.verdict is Verdict.VALID:
         return earlier
     if earlier.verdict is Verdict.INVALID:

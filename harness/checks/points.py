@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import filterfalse
 from typing import NamedTuple
 
-from msgspec import UNSET, Struct, convert
+from msgspec import Struct, convert
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
@@ -29,7 +29,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.points import Point
 from splitbrain.harness.nemesis.fault import AT
 from splitbrain.harness.nemesis.history import HELPER_KILLED
-from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
+from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.safety.escape import short
 
 
@@ -123,11 +123,10 @@ def add_points_to_signatures(
         violation = failure.violation
         if not isinstance(violation, LivenessViolation | DescribedViolation) or violation.shape:
             return failure
-        onset_s = onsets.date(name, failure)
-        shape = _name(find_last_hit(faults, rounds, onset_s))
-        legacy_shape = _name(_find_legacy_hit(faults, rounds, onset_s))
-        violation = replace(violation, shape=shape, legacy_shape=UNSET if legacy_shape == shape else legacy_shape)
-        return replace(failure, violation=violation)
+        hit = find_last_hit(faults, rounds, onsets.date(name, failure))
+        if hit is None:
+            return failure
+        return replace(failure, violation=replace(violation, shape=hit.point.name))
 
     amended = dict(checks)
     for name in (RECOVERY, EXITS):
@@ -137,17 +136,6 @@ def add_points_to_signatures(
             others = [fill_in(name, other) for other in check.others]
             amended[name] = replace(check, violation=first.violation, others=others)
     return amended
-
-
-def _find_legacy_hit(faults: Sequence[FaultRow], rounds: Sequence[Round], onset_s: float) -> PointHit | None:
-    """Return the point that earlier releases blamed, whenever it came. A round that failed was the end of their run."""
-    if rounds and onset_s <= rounds[-1].end:
-        return find_last_hit(omit_closing(faults), rounds)
-    return find_last_hit(faults, rounds)
-
-
-def _name(hit: PointHit | None) -> str:
-    return "" if hit is None else hit.point.name
 
 
 def name_point(check: Check, hit: PointHit | None) -> Check:

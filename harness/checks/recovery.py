@@ -197,7 +197,7 @@ def describe_failure(test: Test, recovery: Recovery, events: Sequence[Event]) ->
 
 def _describe_failed_audit(test: Test, failure: FailedAudit, last_event: str, time_ns: int) -> LivenessViolation:
     problem = failure.problem + describe_evidence(failure.evidence) + _advise_on_timeout(test, failure.evidence)
-    if failure.rule == DEAF_NODE_RULE:  # baselines know this failure as that of an unhealthy cluster
+    if failure.rule == DEAF_NODE_RULE:  # the same signature as when the check of health finds the node
         violation = unhealthy_violation(Problem(problem, DEAF_NODE_RULE), (), test.recovery_limit_s, last_event)
     else:
         violation = audit_violation(FailedAudit(problem, failure.rule), test.recovery_limit_s, last_event, time_ns)

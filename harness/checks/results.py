@@ -151,12 +151,12 @@ class Results(msgspec.Struct, frozen=True):
     themselves are not stored here. A run that ends without results has this list in `secret-places.json`.
     """
     deciding_check: str | UnsetType = UNSET
-    """The name of the check that gave the `reason`. If an old file lacks this field, splitbrain finds the check by
+    """The name of the check that gave the `reason`. Without this field, splitbrain finds the check by
     comparing the reasons.
     """
     last_point: str | UnsetType = UNSET
     """In an invalid run, the last crash point that a fault hit before the violation, in the same round. The field is
-    absent if there is no such point. For an old file, splitbrain reads the point from the `reason`.
+    absent if there is no such point. If the file lacks `deciding_check`, splitbrain reads the point from the `reason`.
     """
     audit: Audit | UnsetType = UNSET
     """What clients read and wrote after the last fault."""
@@ -170,10 +170,6 @@ class Results(msgspec.Struct, frozen=True):
     """
     preloaded: int | UnsetType = UNSET
     """How many keys were written before the first fault."""
-    names_dirty_reads: bool = False
-    """Always true. In a file without this field, the signatures `lost write` and `lost element` also cover a `dirty
-    read`.
-    """
     untried: Sequence[str] | UnsetType = UNSET
     """In an invalid run, what the run could not check because of its failures."""
     warning_details: Sequence[WarningRow] = ()
@@ -222,7 +218,6 @@ def build_results(test: Test, clusters: Sequence[Judgement], coverage: Coverage,
         checks=last.checks,
         deciding_check=last.deciding_check,
         is_out_of_memory=last.checks[last.deciding_check].is_out_of_memory,
-        names_dirty_reads=True,
         lists_wrong_clocks=True,
         last_point=last.last_point or UNSET,
         # What has happened.

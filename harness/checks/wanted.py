@@ -19,15 +19,7 @@ from splitbrain.harness.checks.node_exits import check_exits
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS
-from splitbrain.harness.failures.signature import (
-    Signature,
-    all_signatures,
-    legacy_signature,
-    pair_former_signatures,
-    reword_signature,
-    signature_of,
-    without_node_count,
-)
+from splitbrain.harness.failures.signature import Signature, all_signatures, reword_signature, signature_of
 from splitbrain.harness.safety.placeholders import could_stand_for
 
 
@@ -38,18 +30,15 @@ def format_without_shape(signature: Signature) -> str:
 
 def is_wanted(wanted: str, signature: Signature) -> bool:
     """Return whether `wanted` is this signature, with or without its shape, or just its check."""
-    wanted = reword_signature(without_node_count(wanted))  # an earlier release may have printed it
+    wanted = reword_signature(wanted)  # it may have been copied from a stored file
     texts = (str(signature), format_without_shape(signature), signature.checker)
     return any(could_stand_for(wanted, text) or could_stand_for(text, wanted) for text in texts)
 
 
 def has_wanted(wanted: str, checks: Mapping[str, Check]) -> bool:
-    """Return whether a check has found the failure. It may have the signature of an earlier release."""
-    signatures = []
-    for name, check in checks.items():
-        if check.verdict is Verdict.INVALID:
-            signatures += [*all_signatures(name, check), legacy_signature(name, check)]
-            signatures += [former for _, former in pair_former_signatures(name, check.failures)]
+    """Return whether a check has found the failure."""
+    failed = {name: check for name, check in checks.items() if check.verdict is Verdict.INVALID}
+    signatures = [signature for name, check in failed.items() for signature in all_signatures(name, check)]
     return any(is_wanted(wanted, signature) for signature in signatures)
 
 

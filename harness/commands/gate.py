@@ -261,39 +261,23 @@ class GateRunner:
 
         records = check_completeness(campaign)
         decision = evaluate_gate(records.rows, gate, self.accepted, records.planned)
-        notices = [*self._list_baseline_warnings(campaign, records.rows), *decision.notices]
+        notices = [*self._suggest_rewrite(campaign, records.rows), *decision.notices]
         for notice in notices:
             self._terminal.say(notice)
         return GateResult(campaign, records.rows, msgspec.structs.replace(decision, notices=notices))
 
-    def _list_baseline_warnings(self, campaign: CampaignDirectory, rows: Sequence[Row]) -> list[str]:
-        """Return a warning if the baseline could hide new failures, with the command that rewrites it."""
-        path = self._options.baseline
-        entries = self.accepted.failures
-        unscoped = sum(entry.scope is None for entry in entries)
-        legacy = sum(entry.legacy for entry in entries)
-        problems = []
-        if not self.accepted.every_check:
-            problems.append("accepts every other failure in a run that has a listed failure")
-        if unscoped:
-            problems.append(f"has unscoped entries ({unscoped} of {len(entries)}), which apply to every test")
-        if legacy:
-            problems.append(f"has entries from runs of an earlier release ({legacy} of {len(entries)})")
-        if self._relies_on_former_signatures(rows):
-            problems.append("accepts failures by the less exact signatures of an earlier release")
-        if not problems:
+    def _suggest_rewrite(self, campaign: CampaignDirectory, rows: Sequence[Row]) -> list[str]:
+        """Return a notice with the command that rewrites the baseline, if a new failure resembles an old entry."""
+        if self._options.write_baseline is not None or not self.accepted.find_successions(rows):
             return []
+        path = self._options.baseline
         file = shell(str(path))
         command = f"splitbrain gate {shell(str(campaign.path))} --baseline {file} --write-baseline {file}"
         return [
-            f"{path} {' and '.join(problems)}, so it may accept new failures. Rewrite it from a campaign of this "
-            f"release with `{command}`, review it, and delete the entries that are still unscoped or legacy"
+            f"new failures resemble entries of {path} that lack a scope or have an older format. To rewrite the file "
+            f"with all failures of this campaign, and keep your notes, run `{command}`. Then review the file, and "
+            "delete the entries of bugs that are really new"
         ]
-
-    def _relies_on_former_signatures(self, rows: Sequence[Row]) -> bool:
-        current = msgspec.structs.replace(self.accepted, exact_signatures=True)
-        accepted = ((row, failure) for row in rows for failure in row.failures if self.accepted.accepts(row, failure))
-        return not all(current.accepts(row, failure) for row, failure in accepted)
 
     def report(self, result: GateResult, archive: Path | None = None) -> None:
         """Write the requested files, the archive and the GitHub annotations. A failure does not change the decision."""

@@ -343,10 +343,10 @@ class Replay:
 
     @property
     def tally(self) -> Tally:
-        return tally_replays(self.artefact.failure, self.outcomes, self.artefact.has_old_name)
+        return tally_replays(self.artefact.failure, self.outcomes)
 
     def _find_recurrence(self, results: Results) -> Signature | None:
-        return find_recurrence(self.artefact.failure, results, has_old_name=self.artefact.has_old_name)
+        return find_recurrence(self.artefact.failure, results)
 
     @property
     def difference(self) -> Difference | None:
@@ -481,9 +481,7 @@ def _search(replay: Replay, times: int, wall_s: int) -> Verdict:
     terminal = replay.terminal
     tests = map(replay.build_test, range(times))
     run_test = partial(execute, terminal=terminal)
-    search = search_seeds(
-        replay.artefact.failure, tests, run_test, replay.store, wall_s, terminal.say, replay.artefact.has_old_name
-    )
+    search = search_seeds(replay.artefact.failure, tests, run_test, replay.store, wall_s, terminal.say)
     replay.runs += search.runs
 
     verdict = merge([Verdict.UNKNOWN, *(results.verdict for results in replay.outcomes)])  # no pass refutes a failure

@@ -9,10 +9,8 @@ For locks, custom models, and isolation levels that ignore real time, signatures
 stale reads. Before a lost write is accepted in a baseline, check whether the other nodes have the write: the final read
 may have gone to a replica that was behind.
 
-Earlier releases gave each failed check one signature, computed by different rules. Their baselines and artefacts are
-matched against this legacy signature.
-Up to version 0.1.0, results described a violation only in printed text, which this module parses. It never sees the
-text of newer results, so that text is free to change.
+A stored result without a structured `violation` describes it only in printed text, which this module parses. It never
+sees the text of any other result, so that text is free to change.
 
 The list of a run's signatures can be incomplete, especially for a lock or a custom model, because
 `checkers.further_violations` checks each key at most ten times.
@@ -21,13 +19,13 @@ The list of a run's signatures can be incomplete, especially for a lock or a cus
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 import msgspec
 
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS
-from splitbrain.harness.safety.placeholders import could_stand_for
+from splitbrain.harness.safety.placeholders import without_names
 
 _QUOTED_OR_BRACKETED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
 """Matches innermost brackets such as `(1, 2)` or `[a]`, quotations such as `b'a'` or `"a"`, and `key stock`."""
@@ -86,7 +84,7 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 class StoredFailure(Protocol):
-    """A violation in the results of any version. Old results describe it only in text, and have no `identity`."""
+    """A violation in stored results. It has no `identity` if the results describe it only in text."""
 
     @property
     def identity(self) -> Identity | None: ...
@@ -98,12 +96,10 @@ class StoredFailure(Protocol):
 
 
 class FailedCheck(StoredFailure, Protocol):
-    """The first violation that a check found, and the `others`. Results of earlier releases have no `legacy`."""
+    """The first violation that a check found, and the `others`."""
 
     @property
     def others(self) -> Sequence[StoredFailure]: ...
-    @property
-    def legacy(self) -> Identity | None: ...
 
 
 def signature_of(checker: str, failure: StoredFailure) -> Signature:
@@ -119,68 +115,18 @@ def all_signatures(checker: str, check: FailedCheck) -> list[Signature]:
     return [signature_of(checker, failure) for failure in (check, *check.others)]
 
 
-class BlamedFailure(StoredFailure, Protocol):
-    """A violation to which earlier releases may have given another crash point as its shape."""
+def is_same_failure(first: Signature, second: Signature) -> bool:
+    """Return whether the signatures are equal, apart from two differences that say nothing about the bug.
 
-    @property
-    def former_shape(self) -> str | None: ...
-
-
-def pair_former_signatures(checker: str, failures: Iterable[BlamedFailure]) -> list[tuple[Signature, Signature]]:
-    """Return the signature of each such violation, together with the signature that earlier releases gave it."""
-    shapes = {signature_of(checker, failure): failure.former_shape for failure in failures}
-    return [(new, Signature(checker, new.rule, shape)) for new, shape in shapes.items() if shape is not None]
-
-
-def legacy_signature(checker: str, check: FailedCheck) -> Signature:
-    """Return the signature that earlier releases gave a failed check."""
-    legacy = check.legacy
-    return signature_of(checker, check) if legacy is None else Signature(checker, legacy.rule, legacy.shape)
-
-
-_DIRTY_READ = Signature("linearizable", "dirty read")
-
-LOSSES = (Signature("linearizable", "lost write"), Signature("linearizable", "lost element"))
-"""In a record without `names_dirty_reads`, which an earlier release wrote, these signatures also cover dirty reads."""
-
-
-def was_named(failure: Signature, old: Signature) -> bool:
-    """Return whether a record without `names_dirty_reads` would have the other signature `old` for this failure."""
-    return failure == _DIRTY_READ and old in LOSSES
-
-
-def differs_in_secrets(failure: Signature, recorded: Signature) -> bool:
-    """Return whether `recorded` has other words only where `failure` has the placeholders of secrets.
-
-    An earlier release did not hide secrets, and on another machine a secret may have another name.
+    A secret's placeholder has the name of its variable, which depends on the shell. A run reports only the first rule
+    that it breaks of each invariant of Raft, and chance decides which rule that is.
     """
-    if "$" not in failure.rule + failure.shape or failure.checker != recorded.checker or failure == recorded:
+    if first.checker != second.checker:
         return False
-    words = failure.rule.split()
-    recorded_words = recorded.rule.split()
-    has_same_rule = len(words) == len(recorded_words) and all(map(could_stand_for, words, recorded_words))
-    return has_same_rule and could_stand_for(failure.shape, recorded.shape)
-
-
-_CONCURRENT_DIRTY_READ = Signature("linearizable", "dirty read", "concurrent writes")
-_RULES_OF_WRONG_READS = ("dirty read", "stale read", "a version goes back", "no order explains it")
-_SHAPES_OF_READS = ("", "read", "get", "get empty", "cas mismatch", "cas failed")
-
-
-def is_special_case(failure: Signature, general: Signature) -> bool:
-    """Return whether a record of the other signature `general` also covers this failure.
-
-    If two writes overlap, either may be the later one. A dirty read of one can then be explained as a stale read too,
-    which is how earlier releases named it. No acknowledged write is lost under either explanation.
-
-    A run reports only the first rule that it breaks of each invariant of Raft, and chance decides which rule that is.
-    So all rules of an invariant cover each other.
-    """
-    if failure.checker == general.checker == "invariants":
-        return _name_invariant(failure.rule) == _name_invariant(general.rule)
-    if failure != _CONCURRENT_DIRTY_READ or general.checker != failure.checker:
-        return False
-    return general.rule in _RULES_OF_WRONG_READS and general.shape in _SHAPES_OF_READS
+    if first.checker == "invariants":
+        return _name_invariant(first.rule) == _name_invariant(second.rule)
+    has_same_rule = without_names(first.rule) == without_names(second.rule)
+    return has_same_rule and without_names(first.shape) == without_names(second.shape)
 
 
 def _name_invariant(rule: str) -> str:
@@ -189,11 +135,6 @@ def _name_invariant(rule: str) -> str:
 
     names = (invariant.value[0] for invariant in Property)
     return next((name for name in names if rule.startswith(f"{name} ")), rule)
-
-
-def without_node_count(text: str) -> str:
-    """Return an invariant's rule, or its whole signature, without the words by which earlier releases counted nodes."""
-    return re.sub(r"(durable on|durable votes of) (nobody |(and )+)alone$", r"\1 alone", text)
 
 
 def plain_words(message: str, values: Collection[str] = ()) -> str:
@@ -256,7 +197,7 @@ class _PrintedOperation(msgspec.Struct, frozen=True):
 
 
 def without_details(message: str) -> str:
-    """Return the message without numbers, node names and quoted text, as legacy signatures have it."""
+    """Return the message without numbers, node names and quoted text."""
     return re.sub(r"[\s,;:]+", " ", re.sub(_VARIABLE_PARTS, "", message)).strip()
 
 

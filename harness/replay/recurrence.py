@@ -13,16 +13,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.results import Results
 from splitbrain.harness.failures.rate import upper_bound
-from splitbrain.harness.failures.signature import (
-    Signature,
-    all_signatures,
-    differs_in_secrets,
-    is_special_case,
-    legacy_signature,
-    pair_former_signatures,
-    signature_of,
-    was_named,
-)
+from splitbrain.harness.failures.signature import Signature, all_signatures, is_same_failure
 from splitbrain.harness.stored_runs.artefact import first_signature
 
 _CONFIDENCE = 0.95
@@ -61,45 +52,30 @@ class Tally(msgspec.Struct, frozen=True):
         return f"{self.failed} of {self.conclusive} replays failed{how}{others}{unknown}: {rate}"
 
 
-def tally_replays(failure: Signature | None, outcomes: Sequence[Results], has_old_name: bool = False) -> Tally:
+def tally_replays(failure: Signature | None, outcomes: Sequence[Results]) -> Tally:
     """Count the outcomes of the replays of a run whose signature was `failure`."""
     invalid = [results for results in outcomes if results.verdict == Verdict.INVALID]
-    same = [find_recurrence(failure, results, has_old_name=has_old_name) is not None for results in invalid]
+    same = [find_recurrence(failure, results) is not None for results in invalid]
     conclusive = sum(results.verdict != Verdict.UNKNOWN for results in outcomes)
     low, high = confidence_interval(sum(same), conclusive)
     return Tally(failure, sum(same), len(same) - sum(same), conclusive, len(outcomes) - conclusive, low, high)
 
 
-def find_recurrence(
-    recorded: Signature | None,
-    results: Results,
-    same_shape: bool = False,
-    may_be_legacy: bool = True,
-    has_old_name: bool = False,
-) -> Signature | None:
+def find_recurrence(recorded: Signature | None, results: Results, same_shape: bool = False) -> Signature | None:
     """Return the signature of a violation of the recorded rule, or None. Without a recorded one, any violation matches.
 
-    With `may_be_legacy`, the recorded signature also matches if it equals the legacy signature of its check.
-    If it `has_old_name`, a loss also matches a dirty read.
+    With `same_shape`, the violation must also have the recorded shape.
     """
     if recorded is None:
         return first_signature(results)
-    name = recorded.checker
-    if (check := results.failed_checks.get(name)) is None:
+    check = results.failed_checks.get(recorded.checker)
+    if check is None:
         return None
-
-    def is_same(signature: Signature) -> bool:
-        return signature == recorded if same_shape else signature.rule == recorded.rule
-
-    first = signature_of(name, check) if may_be_legacy and is_same(legacy_signature(name, check)) else None
-    signatures = all_signatures(name, check)
-    matches = list(filter(is_same, signatures))
-    matches += [signature for signature in signatures if is_special_case(signature, recorded)]
-    matches += [signature for signature in signatures if differs_in_secrets(signature, recorded)]
-    matches += [signature for signature, former in pair_former_signatures(name, check.failures) if former == recorded]
-    if has_old_name:
-        matches += [signature for signature in signatures if was_named(signature, recorded)]
-    return matches[0] if matches else first
+    for signature in all_signatures(recorded.checker, check):
+        wanted = recorded if same_shape else msgspec.structs.replace(recorded, shape=signature.shape)
+        if is_same_failure(signature, wanted):
+            return signature
+    return None
 
 
 def confidence_interval(failed: int, runs: int, confidence: float = _CONFIDENCE) -> tuple[float, float]:

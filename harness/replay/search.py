@@ -37,7 +37,6 @@ def search_seeds(
     store: Path,
     wall_s: int,
     say: Say,
-    has_old_name: bool = False,
 ) -> SeedSearch:
     """Run the tests until one has the failure, or for `wall_s` seconds. A run that the limit cuts short is removed."""
     runs = []
@@ -50,7 +49,7 @@ def search_seeds(
                 directory = create_run_directory(store, test.name, say=say)
                 results = execute(test, directory)
                 runs.append((directory, results))
-                if find_recurrence(failure, results, has_old_name=has_old_name):
+                if find_recurrence(failure, results):
                     found = test
                 say(f"seed {test.seed}: {results.verdict}: {directory.path}: {results.reason}")
                 if found is not None:

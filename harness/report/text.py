@@ -17,8 +17,9 @@ from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import ErrorShare, error_shares
 from splitbrain.harness.checks.observations import Round, measure_rounds
-from splitbrain.harness.checks.outcome import CUSTOM_FAILURES
+from splitbrain.harness.checks.outcome import DescribedViolation
 from splitbrain.harness.checks.results import Results
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, RECOVERY
 from splitbrain.harness.definition.command_lines import (
     bug_report_command,
     list_confirmations,
@@ -103,7 +104,7 @@ def render_screen(test: Test, results: Results, run: Path) -> str:
     """
     further = [other.reason for check in results.checks.values() for other in check.others]
     # The author of a custom check has chosen which failures matter, so none is left out.
-    if len(further) > _MAX_FURTHER_FAILURES and all(row.legacy != CUSTOM_FAILURES for row in results.checks.values()):
+    if len(further) > _MAX_FURTHER_FAILURES and not _has_further_custom_failures(results):
         shown = _MAX_FURTHER_FAILURES - 1
         further[shown:] = [f"{len(further) - shown} more violations; see the report page"]
     *summary, last = _render_summary(test, results, run, further)
@@ -112,6 +113,12 @@ def render_screen(test: Test, results: Results, run: Path) -> str:
     details = omit_middle(details, max(free_lines - _MIN_TIMELINE_LINES, _MIN_DETAIL_LINES))
     timeline = _render_short_timeline(run, max(free_lines - len(details), _MIN_TIMELINE_LINES))
     return _join_lines([*summary, *timeline, *details, last], results)
+
+
+def _has_further_custom_failures(results: Results) -> bool:
+    """Return whether a check has further failures that the user's own code has described."""
+    checks = [check for name, check in results.checks.items() if name not in (EXITS, LOGS, RECOVERY)]
+    return any(isinstance(other.violation, DescribedViolation) for check in checks for other in check.others)
 
 
 def _list_details(results: Results, skipped: str = "") -> list[str]:

@@ -27,8 +27,6 @@ _VOCABULARY_FIELDS = frozenset(
     | {"model", "level", "strongest", "rules_out", "engine", "lane", "lanes", "source", "destination"}
 )
 """The fields whose words are read by code. They keep a word such as `kill`, even if that is also a password."""
-_SIGNATURE_FIELDS = ("rule", "legacy_rule")
-"""These keep their number of words, so that they can be compared with a signature that still has the secret."""
 
 
 class Replacement(NamedTuple):
@@ -123,7 +121,8 @@ class Secrets:
     def _hide_field(self, name: str, item: object) -> object:
         if name == "command" and isinstance(item, str):
             return self.hide_command(item)
-        if name in _SIGNATURE_FIELDS and isinstance(item, str):
+        if name == "rule" and isinstance(item, str):
+            # Baselines store rules with one placeholder for each word of a secret.
             return replace_secrets(item, _split_into_words(item, self.find(item)))
         return self._hide_in(item, is_vocabulary=name in _VOCABULARY_FIELDS)
 

@@ -43,9 +43,7 @@ class Target(msgspec.Struct, frozen=True):
 
     signature: Signature
     same_shape: bool = False
-    may_be_legacy: bool = False
     alike_rules: tuple[str, ...] = ()
-    has_old_name: bool = False
 
     def apply_to(self, test: Test) -> Test:
         """Return a test that looks for this failure."""
@@ -54,7 +52,7 @@ class Target(msgspec.Struct, frozen=True):
 
     def find_in(self, results: Results) -> Signature | None:
         """Return the signature of a violation in `results` that matches this target, or None."""
-        same = find_recurrence(self.signature, results, self.same_shape, self.may_be_legacy, self.has_old_name)
+        same = find_recurrence(self.signature, results, self.same_shape)
         return same or self._find_alike(results)
 
     def _find_alike(self, results: Results) -> Signature | None:

@@ -76,8 +76,7 @@ def read_failure(path: Path, check: str | None = None, same_shape: bool = False,
         )
     follows_point = any(AT in window.asked for window in artefact.schedule)
     alike_rules = _list_alike_rules(matches[0], candidates) if follows_point and not same_shape else ()
-    has_old_name = not results.names_dirty_reads if results else artefact.has_old_name
-    target = Target(matches[0], same_shape, not (results and results.legacy_signatures), alike_rules, has_old_name)
+    target = Target(matches[0], same_shape, alike_rules)
     test = artefact.definition
     operations = None
     if test.operations:

@@ -19,7 +19,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failures.signature import LOSSES, Signature, signature_of
+from splitbrain.harness.failures.signature import Signature, signature_of
 from splitbrain.harness.nemesis.explicit_schedule import Schedule, schedule_from_history
 from splitbrain.harness.nemesis.history import list_closing_faults
 from splitbrain.harness.nemesis.impact import omit_closing
@@ -69,14 +69,7 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     scenario: Scenario | msgspec.UnsetType = msgspec.UNSET
     """The steps that repeat the last rounds, if their steps were chosen at random or wait for crash points."""
     names_dirty_reads: bool | msgspec.UnsetType = msgspec.UNSET
-    """True if the release could tell a dirty read from a lost write or element. The field is stored only if `failure`
-    is such a loss, because earlier releases refuse fields that they do not know.
-    """
-
-    @property
-    def has_old_name(self) -> bool:
-        """Whether `failure` may be what an earlier release called a dirty read."""
-        return self.failure in LOSSES and not self.names_dirty_reads
+    """Not used."""
 
 
 class OtherVersion(UsageError):  # noqa: N818 - as its base class
@@ -91,7 +84,6 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
     if closing and not test.closing_faults and not _precedes_closing_faults(results):
         # A schedule or a scenario that is made from this test has no profile, but must look at every copy too.
         test = msgspec.structs.replace(test, closing_faults=",".join(closing))
-    is_real_loss = results is not None and results.names_dirty_reads and first_signature(results) in LOSSES
     return Artefact(
         format=FORMAT,
         version=test.version,
@@ -102,7 +94,6 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
         schedule=schedule_from_history(events, test.lasting, results.began_ns if results else None),
         versions=results.versions if results else msgspec.UNSET,
         scenario=_join_recorded_rounds(results) or msgspec.UNSET,
-        names_dirty_reads=is_real_loss or msgspec.UNSET,
     )
 
 

@@ -41,7 +41,7 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     """The option `--time-limit`. It is None on real nodes if the plan explores without a time limit."""
     declare(vars(), {name: options.DERIVED_FIELDS[name] for name in (*Timeouts._fields, *sorted(OPTIONAL_SETTINGS))})
     revision: Integer | UnsetType = UNSET
-    """The option `--revision`. It is absent unless the plan names a revision, as it was in earlier releases."""
+    """The option `--revision`. It is absent unless the plan names a revision."""
     if TYPE_CHECKING:  # some of the declared fields
         client: str | None = None
         preload: int | None = None

@@ -95,14 +95,6 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """The signature of the first violation."""
     signatures: tuple[Signature, ...] = ()
     """The signatures of all violations."""
-    legacy_signatures: tuple[Signature, ...] = ()
-    """One signature for each failed check, in the form that earlier releases used."""
-    former_signatures: tuple[tuple[Signature, Signature], ...] = ()
-    """Pairs of a signature and the signature that earlier releases gave the same failure, if they blamed a later crash
-    point.
-    """
-    names_dirty_reads: bool = False
-    """If this is false or absent, the signatures `lost write` and `lost element` also cover a `dirty read`."""
     is_fully_checked: bool = False
     """True for an invalid run that would be valid without the listed violations."""
     unchecked: str = ""
@@ -136,8 +128,8 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     spellings: Spellings = Spellings()
     """Equivalent ways to write the run's options, by which a baseline matches the run."""
     may_have_lost_violation: bool | None = None  # read it through `may_hide_failure`
-    """Whether the run crashed, and may have found a violation that was lost with its results. For an old file,
-    splitbrain reads this from the `reason`.
+    """Whether the run crashed, and may have found a violation that was lost with its results. If this is null or
+    absent, splitbrain reads this from the `reason`.
     """
     failovers: Count | None = None
     """How often another node was seen to take over as the leader. None if the system reports no leader."""
@@ -156,13 +148,13 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     warnings: Mapping[str, str] = {}
     """The text of the run's warnings, by topic."""
     last_point: str | msgspec.UnsetType | None = msgspec.UNSET  # read it through `crash_point`
-    """The last crash point that a fault hit before the violation. For an old file, splitbrain reads the point from the
-    `reason`.
+    """The last crash point that a fault hit before the violation. Without this field, splitbrain reads the point
+    from the `reason`.
     """
     omissions: Mapping[str, str] | None = None
     """What the run did not test, as in the results. None if the cluster never formed."""
     warning_details: tuple[WarningRow, ...] = ()  # read it through `list_warnings`
-    """One entry for each kind of warning. For an old file, splitbrain derives the entries from `warnings`."""
+    """One entry for each kind of warning. Without this field, splitbrain derives the entries from `warnings`."""
     conditions: tuple[PairRow, ...] = ()
     """In a run of the profile `points-actions`, each action under each condition."""
 

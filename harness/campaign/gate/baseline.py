@@ -1,39 +1,39 @@
-"""The baseline: a file of known, accepted failures and warnings, and the rules that match runs against it."""
+"""The baseline: a file of known, accepted failures and warnings, and the rules that match runs against it.
+
+An entry accepts its own signature, in its own scope. The age of the file changes nothing about that.
+
+An entry is *old* if it has no scope, or if its file has a lower format than `SCHEMA`. The failure that it was written
+for may have another signature by now, and then fails the gate. `Baseline.find_successions` guesses which failure that
+is. The guess only decides where `write_baseline` puts the entry's note, and whether the gate suggests a rewrite.
+"""
 
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.harness.campaign.missed import MISSED_PROFILES
 from splitbrain.harness.campaign.warnings import list_warnings
-from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.failures.signature import (
-    Signature,
-    differs_in_secrets,
-    is_recovery_failure_of_crash,
-    is_special_case,
-    was_named,
-)
+from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash, is_same_failure
 from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.hiding import find_given_secrets
-from splitbrain.harness.safety.placeholders import without_names
+from splitbrain.harness.safety.placeholders import could_stand_for, without_names
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.version import VERSION
 
-SCHEMA = 1
+SCHEMA = 2
+"""The format that is written. All lower formats are read too, and their further fields are ignored."""
 
 _UNDERSCORE_INSENSITIVE_SYSTEMS = frozenset({"raft"})
 """Frozen for existing files: the systems for which a scope treats `snapshot_entries` and `snapshot-entries` as equal.
@@ -42,8 +42,7 @@ Stored baselines and rows contain the tuning as the user typed it, and do not re
 Dropping the rule would reject failures that they accept, and applying it to all systems would accept additional ones.
 """
 
-_KIND_OF_OPERATION = r"^\S+(?= no longer succeeds)|(?<=^liveness no )\S+"
-"""`erase` in the rule `erase no longer succeeds at a node`, or `read` in `liveness no read succeeded`."""
+_RunFailure = tuple[Row, Signature]
 
 
 class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -112,26 +111,31 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
     note: str = ""
     """Free text, such as the number of a bug report."""
     scope: Scope | None = None
-    """Where the failure is accepted. An entry without a scope comes from an earlier release. It applies to every run,
-    and is treated as `legacy`.
-    """
-    legacy: bool = False
-    """True if the signature was taken from a run of an earlier release, which listed only the first violation of each
-    check. Such an entry also accepts the other violations that the same check finds in the run.
-    """
-
-    @property
-    def is_legacy(self) -> bool:
-        """Whether the entry was written by an earlier release: it is marked as legacy, or has no scope."""
-        return self.legacy or self.scope is None
+    """Where the failure is accepted. An entry without a scope accepts nothing."""
 
     def applies_to(self, row: Row) -> bool:
-        """Return whether the entry's scope includes the run. An entry without a scope applies to every run."""
-        return self.scope is None or self.scope.includes(row.cell, row.spellings)
+        """Return whether the entry has a scope that includes the run."""
+        return self.scope is not None and self.scope.includes(row.cell, row.spellings)
+
+    def names(self, failure: Signature) -> bool:
+        """Return whether the entry is for this failure. An entry for not recovering from a crash names the crash."""
+        return is_same_failure(failure, self.signature) or is_recovery_failure_of_crash(self.signature, failure)
+
+    def reveals_secret_of(self, failure: Signature) -> bool:
+        """Return whether the entry has other words only where the failure has the placeholders of secrets."""
+        return not self.names(failure) and could_stand_for(str(failure), str(self.signature))
 
     def __str__(self) -> str:
-        signature = find_given_secrets().hide(str(self.signature))  # an earlier release may have written a secret
+        signature = find_given_secrets().hide(str(self.signature))  # the file may have a secret itself
         return f"{signature} in {self.scope}" if self.scope else signature
+
+
+class Succession(NamedTuple):
+    """A failure of a run that no entry accepts, and an old entry that it resembles."""
+
+    row: Row
+    failure: Signature
+    entry: AcceptedFailure
 
 
 class AcceptedWarning(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -163,78 +167,20 @@ class Baseline(msgspec.Struct, frozen=True):
     """The failures that are accepted."""
     version: str = VERSION
     """The version of splitbrain that wrote the file."""
-    every_check: bool = False
-    """True if the file lists every failed check of a run. Older files list only the first failed check, whose entry
-    then also accepts the failures of the run's other checks.
-    """
-    names_dirty_reads: bool = False
-    """If this is false or absent, an entry for a `lost write` or a `lost element` also accepts a `dirty read`."""
-    exact_signatures: bool = False
-    """If this is false or absent, an entry also accepts a failure to which earlier releases gave its signature. So an
-    entry for the first kind of operation that a cluster refuses also covers the other kinds, and the crash point of an
-    entry may be a point that came after the failure.
-    """
     warnings: Sequence[AcceptedWarning] = ()
     """The warnings that are accepted."""
-    hides_secrets: bool = False
-    """If this is false or absent, an entry may have a secret itself where the signature of a failure has only the
-    secret's name.
-    """
-    knows_missed_profiles: bool = False
-    """If this is false or absent, the file accepts the note `profiles`, which its release could not have listed."""
 
     def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
-        """Return the entries that accept the failure of `row` with this signature.
-
-        A legacy signature accepts every violation that its check found, because earlier releases stopped at the first.
-        Unless `every_check` is set, the run's first legacy signature also accepts the failures of its other checks.
-        Earlier releases reported a crash only as a failure to recover from it, so that also accepts the crash.
-        """
+        """Return the entries that accept the failure of `row` with this signature."""
         if signature is None:
             return []
-        legacy = row.legacy_signatures or [failure for failure in row.failures if failure is not None]
-        covering = (
-            [legacy_signature for legacy_signature in legacy if legacy_signature.checker == signature.checker]
-            if self.every_check
-            else sorted(legacy, key=lambda first: first.checker == "exits")[:1]  # it used to come after the others
-        )
-        recovery = [failure for failure in row.failures if failure and is_recovery_failure_of_crash(failure, signature)]
-        former = [] if self.exact_signatures else _list_former_signatures(row, signature)
-        inherited = [entry for failure in recovery for entry in self.find(row, failure)]
-        return [
-            entry
-            for entry in self.failures
-            if (
-                self._is_same(signature, entry.signature)
-                or (entry.is_legacy and any(self._is_same(each, entry.signature) for each in covering))
-                or is_recovery_failure_of_crash(entry.signature, signature)
-                or is_special_case(signature, entry.signature)
-                or (not self.names_dirty_reads and was_named(signature, entry.signature))
-                or any(self._is_same(each, entry.signature) for each in former)
-                or entry in inherited
-            )
-            and entry.applies_to(row)
-        ]
-
-    def _is_same(self, failure: Signature, accepted: Signature) -> bool:
-        if differs_in_secrets(failure, accepted):
-            return not self.hides_secrets or without_names(str(failure)) == without_names(str(accepted))
-        return failure == accepted
+        return [entry for entry in self.failures if entry.names(signature) and entry.applies_to(row)]
 
     def accepts(self, row: Row, signature: Signature | None) -> bool:
         """Return whether any entry accepts the failure of `row` with this signature."""
         return bool(self.find(row, signature))
 
-    def accepts_exactly(self, row: Row) -> bool:
-        """Return whether every failure of the run has its own entry, without relying on a legacy signature."""
-        return all(any(not entry.is_legacy for entry in self.find(row, failure)) for failure in row.failures)
-
     def accepts_warning(self, row: Row, warning: WarningRow) -> bool:
-        """Return whether the baseline accepts this warning of the run."""
-        is_newer_than_file = warning.name == MISSED_PROFILES and not self.knows_missed_profiles
-        return is_newer_than_file or self.lists_warning(row, warning)
-
-    def lists_warning(self, row: Row, warning: WarningRow) -> bool:
         """Return whether any entry accepts this warning of the run."""
         return any(entry.accepts(row, warning) for entry in self.warnings)
 
@@ -246,38 +192,54 @@ class Baseline(msgspec.Struct, frozen=True):
         return [each for each in tested if each.may_be_damage and not any(each.accepts(*pair) for pair in damage)]
 
     def find_unused(self, rows: Sequence[Row]) -> list[AcceptedFailure]:
-        """Return the entries that match no failure in `rows`, except entries whose scope was not tested."""
-        used = {entry for row in rows for failure in row.failures for entry in self.find(row, failure)}
+        """Return the entries whose failure did not occur in `rows`, without secrets, to be shown to the user.
+
+        An entry is left out if its scope was not tested, or if its failure may have occurred under another signature.
+        """
+        failures = _list_failures(rows)
         distinct = {(row.cell, row.spellings): row for row in rows}.values()
-        tested = [entry for entry in self.failures if entry.scope is None or any(map(entry.applies_to, distinct))]
-        return sorted(set(tested) - used, key=_build_sort_key)
+        tested = {entry for entry in self.failures if entry.scope is None or any(map(entry.applies_to, distinct))}
+        used = {entry for row, failure in failures for entry in self.find(row, failure)}
+        resembled = {succession.entry for succession in self.find_successions(rows)}
+        # The run knew these secrets, but this process may not, and so could not hide them.
+        signatures = {failure for _, failure in failures}
+        revealing = {entry for entry in tested if any(map(entry.reveals_secret_of, signatures))}
+        unused = sorted(tested - used - resembled - revealing, key=_build_sort_key)
+        return find_given_secrets().hide_in(unused)
+
+    def find_successions(self, rows: Sequence[Row]) -> list[Succession]:
+        """Return each failure in `rows` that is not accepted, with each old entry that it resembles."""
+        failures = _list_failures(rows)
+        old = [entry for entry in self.failures if entry.scope is None or self.baseline < SCHEMA]
+        return [
+            Succession(row, failure, entry)
+            for entry in old
+            for row, failure in _select_resembling(failures, entry)
+            if not self.accepts(row, failure)
+        ]
 
 
-def _list_former_signatures(row: Row, signature: Signature) -> list[Signature]:
-    """Return the other signatures under which earlier releases would have listed this failure of the run.
+def _list_failures(rows: Iterable[Row]) -> list[_RunFailure]:
+    return [(row, failure) for row in rows for failure in row.failures if failure is not None]
 
-    They may have blamed a later crash point. They also ended the audit at the first kind of operation that was refused.
+
+def _select_resembling(failures: Sequence[_RunFailure], entry: AcceptedFailure) -> list[_RunFailure]:
+    """Return the failures that have the entry's signature or, if there are none, all failures of the entry's check.
+
+    For example, a stale read and a lost write both resemble the entry `no order explains it`, but only the stale read
+    resembles the entry `stale read`. If the entry has a scope, failures outside that scope do not count.
     """
-    former = [old for new, old in row.former_signatures if new == signature]
-    first = next((failure for failure in row.failures if failure and failure.checker == RECOVERY), signature)
-    rules = {re.sub(_KIND_OF_OPERATION, "", failure.rule) for failure in (first, signature)}
-    if signature.checker == RECOVERY and signature != first and len(rules) == 1:
-        former += [first, *_list_former_signatures(row, first)]
-    return former
+    if entry.scope is not None:
+        failures = [(row, failure) for row, failure in failures if entry.applies_to(row)]
+    same = [(row, failure) for row, failure in failures if entry.names(failure) or entry.reveals_secret_of(failure)]
+    return same or [(row, failure) for row, failure in failures if failure.checker == entry.signature.checker]
 
 
-EMPTY_BASELINE = Baseline(
-    SCHEMA,
-    every_check=True,
-    names_dirty_reads=True,
-    exact_signatures=True,
-    hides_secrets=True,
-    knows_missed_profiles=True,
-)
+EMPTY_BASELINE = Baseline(SCHEMA)
 
 
 def read_baseline(path: Path) -> Baseline:
-    """Read a baseline file. Raises `UsageError` if it is unreadable, malformed or of another schema."""
+    """Read a baseline file. Raises `UsageError` if it is unreadable, malformed or of an unknown schema."""
     hint = "create one with splitbrain gate --write-baseline"
     try:
         content = untrusted.read(path, follow=True)
@@ -287,10 +249,10 @@ def read_baseline(path: Path) -> Baseline:
         baseline = untrusted.decode(path, content, Baseline)
     except BadRecord as error:
         raise UsageError(f"--baseline {path}: not a baseline ({error.reason}); {hint}") from None
-    if baseline.baseline != SCHEMA:
+    if not 1 <= baseline.baseline <= SCHEMA:
         raise UsageError(
             f"--baseline {path}: written by splitbrain {short(baseline.version)} with schema {baseline.baseline}; "
-            f"this version reads schema {SCHEMA}"
+            f"this version reads schemas 1 to {SCHEMA}"
         )
     return baseline
 
@@ -298,34 +260,11 @@ def read_baseline(path: Path) -> Baseline:
 def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_BASELINE) -> Baseline:
     """Write and return a baseline that accepts the failures and warnings of `rows`, and the entries of `previous`.
 
-    A legacy entry that matches a run is replaced by that run's failures, which inherit its note. So is an entry that
-    has a secret. Raises `UsageError` if the file is not writable.
+    A new entry gets the notes of the old entries that its failure resembles. Raises `UsageError` if the file is not
+    writable.
     """
     rows = list(rows)
-    added: list[AcceptedFailure] = []
-    replaced: set[AcceptedFailure] = set()
-    used: set[AcceptedFailure] = set()
-    for row in rows:
-        for signature in filter(None, row.failures):
-            matches = previous.find(row, signature)
-            former = _list_former_signatures(row, signature)
-            outdated = [entry for entry in matches if entry.is_legacy or differs_in_secrets(signature, entry.signature)]
-            current = [entry for entry in matches if entry not in outdated and entry.signature not in former]
-            if all(was_named(signature, entry.signature) for entry in current):
-                note = next((entry.note for entry in matches if entry.note), "")
-                added.append(
-                    AcceptedFailure(signature, note, Scope.from_cell(row.cell), legacy=not row.legacy_signatures)
-                )
-            replaced.update(outdated)
-            used.update(matches)
-    unchanged = [entry for entry in previous.failures if entry not in replaced]
-    distinct = {(entry.signature, entry.scope, entry.legacy): entry for entry in [*added, *unchanged]}
-    failures = sorted(distinct.values(), key=_build_sort_key)
-    hides_secrets = previous.hides_secrets or used >= set(previous.failures)  # an unused entry may have a secret
-    warnings = _accept_warnings(rows, previous)
-    baseline = msgspec.structs.replace(
-        EMPTY_BASELINE, failures=failures, warnings=warnings, hides_secrets=hides_secrets
-    )
+    baseline = Baseline(SCHEMA, _accept_failures(rows, previous), warnings=_accept_warnings(rows, previous))
     try:
         save(path, baseline)
     except EnvironmentFailure as failure:
@@ -333,11 +272,31 @@ def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_B
     return baseline
 
 
+def _accept_failures(rows: Sequence[Row], previous: Baseline) -> list[AcceptedFailure]:
+    notes: dict[tuple[Signature, Scope], list[str]] = {}
+    for row, failure in _list_failures(rows):
+        if not previous.accepts(row, failure):
+            notes[failure, Scope.from_cell(row.cell)] = []
+
+    replaced = set()
+    for row, failure, entry in previous.find_successions(rows):
+        inherited = notes[failure, Scope.from_cell(row.cell)]
+        if entry.note and entry.note not in inherited:
+            inherited.append(entry.note)
+        # Any other entry stays, since it may be for a rare failure that these runs did not have.
+        if entry.scope is None or entry.reveals_secret_of(failure):
+            replaced.add(entry)
+
+    added = {AcceptedFailure(failure, "; ".join(texts), scope) for (failure, scope), texts in notes.items()}
+    kept = set(previous.failures) - replaced
+    return sorted(added | kept, key=_build_sort_key)
+
+
 def _accept_warnings(rows: Sequence[Row], previous: Baseline) -> list[AcceptedWarning]:
-    new = [(row, warning) for row, warning in list_warnings(rows) if not previous.lists_warning(row, warning)]
+    new = [(row, warning) for row, warning in list_warnings(rows) if not previous.accepts_warning(row, warning)]
     added = {AcceptedWarning(warning.name, warning.may_be_damage, Scope.from_cell(row.cell)) for row, warning in new}
     return sorted({*previous.warnings, *added}, key=str)
 
 
-def _build_sort_key(entry: AcceptedFailure) -> tuple[Signature, str, bool]:
-    return entry.signature, str(entry.scope), entry.legacy
+def _build_sort_key(entry: AcceptedFailure) -> tuple[Signature, str, str]:
+    return entry.signature, str(entry.scope), entry.note

@@ -8,7 +8,7 @@ from statistics import median
 import msgspec
 
 from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
-from splitbrain.harness.failures.signature import Signature, differs_in_secrets, is_special_case, was_named
+from splitbrain.harness.failures.signature import Signature, is_same_failure
 from splitbrain.harness.safety.hiding import find_given_secrets
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
@@ -55,7 +55,7 @@ def compare_campaigns(before: Sequence[Row], after: Sequence[Row]) -> Comparison
         for failure in absent
         if any(row.cell in run_again for row in before if failure.signature in row.failures)
     ]
-    secrets = find_given_secrets()  # the rows of an earlier release may have them
+    secrets = find_given_secrets()  # stored rows may have them
     return Comparison(
         new=[failure for failure in failures if not failure.known],
         known=[failure for failure in failures if failure.known],
@@ -68,37 +68,11 @@ def compare_campaigns(before: Sequence[Row], after: Sequence[Row]) -> Comparison
 
 
 def _build_failure_matcher(rows: Sequence[Row]) -> Callable[[Row, Signature | None], bool]:
-    """Return a predicate that tests whether a failure of another run also occurs in `rows`.
+    """Return a predicate that tests whether a failure of another run also occurs in `rows`."""
+    signatures = {signature for row in rows for signature in row.failures if signature}
 
-    Runs of earlier releases have only legacy signatures, so legacy signatures are compared if either run is that old.
-    """
-    signatures = {signature for row in rows for signature in row.failures}
-    old_run_signatures = {signature for row in rows if not row.legacy_signatures for signature in row.failures}
-    old_names = {failure for row in rows if not row.names_dirty_reads for failure in row.failures if failure}
-    legacy = {signature for row in rows for signature in row.legacy_signatures}
-    former = {old for row in rows for _, old in row.former_signatures}
-
-    def occurs(row: Row, signature: Signature | None) -> bool:
-        if signature is None:
-            return False
-        if signature in signatures:
-            return True
-        if signature in former or any((signature, old) in row.former_signatures for old in signatures):
-            return True
-        if any(is_special_case(signature, general) for general in signatures if general):
-            return True
-        others = list(filter(None, signatures))
-        if any(differs_in_secrets(signature, other) or differs_in_secrets(other, signature) for other in others):
-            return True
-        if any(was_named(signature, old) for old in old_names):
-            return True
-        if not row.names_dirty_reads and any(was_named(new, signature) for new in signatures if new):
-            return True
-        if not row.legacy_signatures:
-            return signature in legacy
-        checker = signature.checker
-        is_first = signature == next(other for other in row.signatures if other.checker == checker)
-        return is_first and any(old.checker == checker and old in old_run_signatures for old in row.legacy_signatures)
+    def occurs(_row: Row, signature: Signature | None) -> bool:
+        return signature is not None and any(is_same_failure(signature, other) for other in signatures)
 
     return occurs
 

@@ -134,9 +134,9 @@ def evaluate_gate(
     invalid = [row for row in counted if row.verdict is Outcome.INVALID]
     known = [row for row in invalid if all(baseline.accepts(row, failure) for failure in row.failures)]
     new_failures = len(invalid) - len(known)
+    partial = [row for row in known if not row.is_fully_checked]
     # A run with known failures counts as a trial only if no new failure can be hidden behind the known ones.
-    trials = len(conclusive) - sum(not (row.is_fully_checked and baseline.accepts_exactly(row)) for row in known)
-    partial = [row for row in known if row.legacy_signatures and not row.is_fully_checked]
+    trials = len(conclusive) - len(partial)
     warnings = group_warnings(counted, baseline.accepts_warning)
     unused = baseline.find_unused(counted)
     bound = upper_bound(new_failures, trials, gate.confidence)
@@ -279,7 +279,7 @@ def _check_failures(failures: Sequence[FailureGroup], known_runs: int, trials: i
 def _check_evidence(conclusive: Sequence[Row], partial: Sequence[Row]) -> list[Finding]:
     """Return an unknown finding if the accepted failures have kept all runs of a cell from being fully checked.
 
-    The other cells have other faults or nodes, so they do not make up for it. Only current runs say what is unchecked.
+    The other cells have other faults or nodes, so they do not make up for it.
     """
     unchecked = {row.run: row for row in partial if row.unchecked}
     checked = {row.cell for row in conclusive if row.run not in unchecked}

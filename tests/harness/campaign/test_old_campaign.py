@@ -51,7 +51,7 @@ def test_it_is_shown(splitbrain, shards):
     assert row.items() >= recorded.items()
 
 
-def test_its_gate_decides_as_it_did_and_its_baseline_accepts_the_same_failure(splitbrain, shards):
+def test_its_gate_decides_as_it_did_and_its_baseline_accepts_the_failure_once_it_is_rewritten(splitbrain, shards):
     code, out, _ = splitbrain("gate", shards[0], "--json")
     decision = summary(out)
     assert (code, decision["new_failures"], decision["conclusive"]) == (1, 1, 4)
@@ -59,7 +59,9 @@ def test_its_gate_decides_as_it_did_and_its_baseline_accepts_the_same_failure(sp
         **{"failures": "invalid", "unknown": "valid", "inconclusive": "valid"},
         **{"coverage of faults": "valid", "coverage of operations": "valid"},
     }
-    assert splitbrain("gate", shards[0], "--baseline", shards[0].parent / "known.json")[0] == 0
+    known = shards[0].parent / "known.json"
+    assert splitbrain("gate", shards[0], "--baseline", known, "--write-baseline", known)[0] == 1
+    assert splitbrain("gate", shards[0], "--baseline", known)[0] == 0
 
 
 def test_its_shards_are_compared_and_merged(splitbrain, shards):

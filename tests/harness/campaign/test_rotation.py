@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from splitbrain.harness.campaign import create
 from splitbrain.harness.campaign.completeness import check_completeness
 from splitbrain.harness.campaign.estimate import estimate_campaign
-from splitbrain.harness.campaign.gate.baseline import Baseline, read_baseline, write_baseline
+from splitbrain.harness.campaign.gate.baseline import read_baseline, write_baseline
 from splitbrain.harness.campaign.gate.decision import evaluate_gate
 from splitbrain.harness.campaign.hook import FailureHook
 from splitbrain.harness.campaign.merge import merge_shards
@@ -278,20 +278,19 @@ def test_actions_are_named_if_their_run_ended_early_and_no_other_called_them(mac
 
 
 @pytest.mark.integration
-def test_the_note_does_not_fail_the_gate_of_an_earlier_release(machine, tmp_path):
+def test_the_note_fails_a_gate_on_all_warnings_until_it_is_accepted(machine, tmp_path):
     def passes(rows, baseline=None, level="all"):
         decision = evaluate_gate(rows, Gate(fail_on_warnings=level), *([baseline] if baseline else []))
         return next(finding.verdict == "valid" for finding in decision.findings if finding.check == "warnings")
 
     machine.run(seeds="1..3")
     rows = check_completeness(machine.campaign).rows
-    old_baseline, old_rows = Baseline(1), [msgspec.structs.replace(row, turn=None) for row in rows]
+    old_rows = [msgspec.structs.replace(row, turn=None) for row in rows]
     assert not passes(rows)
     assert not passes(rows, write_baseline(tmp_path / "known.json", old_rows))
     assert passes(rows, level="damage")
     assert passes(old_rows)
-    assert passes(rows, old_baseline)
-    write_baseline(tmp_path / "known.json", rows, old_baseline)
+    write_baseline(tmp_path / "known.json", rows)
     assert passes(rows[:2], read_baseline(tmp_path / "known.json"))
 
 

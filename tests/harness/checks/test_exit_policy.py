@@ -149,16 +149,9 @@ def test_bad_declarations_are_refused(attributes, told):
         type("Bad", (System,), attributes)
 
 
-@pytest.mark.parametrize(
-    ("entry", "every_check", "is_accepted"),
-    [
-        (AcceptedFailure(Signature("recovery", "a node was ended by SIGSEGV"), scope=Scope("kv", None)), True, True),
-        (AcceptedFailure(Signature("recovery", "legacy")), True, True),
-        (AcceptedFailure(Signature("recovery", "legacy")), False, True),
-        (AcceptedFailure(Signature("recovery", "a node was ended by SIGABRT"), scope=Scope("kv", None)), True, False),
-    ],
-)
-def test_a_baseline_that_accepts_the_failure_to_recover_accepts_the_crash(entry, every_check, is_accepted):
+@pytest.mark.parametrize(("signal", "is_accepted"), [("SIGSEGV", True), ("SIGABRT", False)])
+def test_a_baseline_that_accepts_the_failure_to_recover_accepts_the_crash(signal, is_accepted):
+    entry = AcceptedFailure(Signature("recovery", f"a node was ended by {signal}"), scope=Scope("kv", None))
     crash = Signature("exits", "a node crashed with SIGSEGV")
     row = Row(
         run="run",
@@ -167,11 +160,10 @@ def test_a_baseline_that_accepts_the_failure_to_recover_accepts_the_crash(entry,
         verdict=Outcome.INVALID,
         reason="",
         signatures=(crash, Signature("recovery", "a node was ended by SIGSEGV")),
-        legacy_signatures=(crash, Signature("recovery", "legacy")),
         began=0,
         seconds=1,
     )
-    baseline = Baseline(SCHEMA, [entry], every_check=every_check)
+    baseline = Baseline(SCHEMA, [entry])
     assert [baseline.accepts(row, failure) for failure in row.failures] == [is_accepted] * 2
 
 

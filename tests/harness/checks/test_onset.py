@@ -1,12 +1,10 @@
 """Only a crash point that came before a violation is blamed for it."""
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.agent.measurements import ProcessExit
-from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope, write_baseline
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.checks.observations import Round
@@ -17,12 +15,9 @@ from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.environments.points import Point
 from splitbrain.harness.explore.memory import Memory
 from splitbrain.harness.explore.sweep import FailedPoint, Sweep
-from splitbrain.harness.failures.signature import Signature, signature_of
 from splitbrain.harness.nemesis.history import Begun, Ended
-from splitbrain.harness.replay.recurrence import find_recurrence
 from splitbrain.harness.run.rounds.retries import FailedPoints
 from splitbrain.harness.store import LOG_TIMES, RunDirectory, save
-from splitbrain.harness.stored_runs.verification import read_run_row
 from splitbrain.harness.systems.base import Problem
 from support.samples.observations import examined, judge_run
 
@@ -110,22 +105,6 @@ def test_a_failed_audit_follows_all_points():
 def test_only_a_point_in_the_round_of_the_violation(time_s, point):
     observations = observe_exit(time_s, rounds=[Round(0, 6.5), Round(6.5, 20)])
     assert_blamed(judge_run(TEST, observations, build_history()), "exits", point)
-
-
-@pytest.mark.parametrize("time_s", [2, 6])
-def test_records_of_an_earlier_release_still_match(run, tmp_path, time_s):
-    results = judge_run(TEST, observe_exit(time_s), build_history())
-    signature = signature_of("exits", results.checks["exits"])
-    old = Signature("exits", signature.rule, SECOND)
-    assert find_recurrence(old, results, same_shape=True) == signature
-
-    save(run / "results.json", results)
-    row = read_run_row(tmp_path, run)
-    row = msgspec.json.decode(msgspec.json.encode(row), type=type(row))
-    baseline = Baseline(SCHEMA, [AcceptedFailure(old, scope=Scope.from_cell(row.cell))], every_check=True)
-    assert baseline.accepts(row, signature)
-    assert not replace(baseline, exact_signatures=True).accepts(row, signature)
-    assert write_baseline(tmp_path / "known.json", [row], baseline).accepts(row, signature)
 
 
 @pytest.mark.parametrize(("time_s", "remembered"), [(2, []), (6, []), (9, [SECOND])])

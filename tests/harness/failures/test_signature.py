@@ -24,14 +24,13 @@ from splitbrain.harness.checks.liveness import (
     unhealthy_violation,
     unserved_violation,
 )
-from splitbrain.harness.checks.outcome import Check, CheckFailure, failed_check
+from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.wanted import is_wanted
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.failures.signature import (
     Identity,
     Signature,
-    is_special_case,
-    legacy_signature,
+    is_same_failure,
     parse_rule_and_shape,
     plain_words,
     signature_of,
@@ -125,8 +124,6 @@ def test_a_cluster_that_does_not_recover_is_told_by_what_is_wrong_with_it(violat
 def test_every_broken_invariant_has_a_rule_of_its_own():
     rules = [finding.rule() for finding in Finding]
     assert len(set(rules)) == len(rules)
-    assert Finding.ELECTED_BY_FEW.legacy_rule({"names": []}).endswith("the durable votes of nobody alone")
-    assert Finding.ELECTED_BY_FEW.legacy_rule({"names": ["n1", "n2"]}).endswith("the durable votes of and alone")
 
 
 def test_what_is_left_out_of_the_words_of_others():
@@ -177,7 +174,6 @@ def test_no_value_is_in_the_signature_of_a_custom_check(printed, result):
     reason = f"found {printed} in the ledger"
     check = custom_check(reason, result)
     assert signature_of("linearizable", check).rule == "found in the ledger"
-    assert legacy_signature("linearizable", check).rule == without_details(reason)
 
 
 @pytest.mark.parametrize("result", ["lost or stale?", "s", "ale", "'", ""])
@@ -263,20 +259,10 @@ def test_old_results_without_a_window_are_told_by_their_reason():
     assert first == Identity("liveness the cluster was not healthy s after the last fault was healed no answer from")
 
 
-@pytest.mark.parametrize("finding", [Finding.COMMITTED_BY_FEW, Finding.ELECTED_BY_FEW])
-@pytest.mark.parametrize("names", [[], ["n1"], ["n1", "n2"], ["n1", "n2", "n3"]])
-def test_a_record_that_counts_the_nodes_of_a_minority_still_covers_its_invariant(finding, names):
-    old = Signature("invariants", finding.legacy_rule({"names": names}))
-    covered = [other for other in Finding if is_special_case(Signature("invariants", other.rule()), old)]
-    assert covered == [finding]
-    assert is_wanted(str(old), Signature("invariants", finding.rule()))
-
-
 @pytest.mark.integration
 def test_an_invariant_has_one_signature_however_many_nodes_had_the_entry():
     runs = [simulate(mutant="D1", nemesis="none", nodes=nodes, seed=3, time_limit=2) for nodes in (3, 5, 7)]
     checks = [run.results.checks["invariants"] for run in runs]
-    assert len({check.legacy for check in checks}) > 1
     assert len({check.identity for check in checks}) == 1
     assert all(0 < check.failures[0].period.end_s < 2 for check in checks)
 
@@ -307,4 +293,4 @@ def test_a_rule_that_has_lost_its_number_is_shown_without_the_unit_and_found_eit
 def test_the_rules_of_one_invariant_cover_each_other():
     signatures = {finding: Signature("invariants", finding.rule()) for finding in Finding}
     for first, second in product(Finding, repeat=2):
-        assert is_special_case(signatures[first], signatures[second]) == (first.property is second.property)
+        assert is_same_failure(signatures[first], signatures[second]) == (first.property is second.property)

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.metrics import Statistics
-from splitbrain.harness.campaign.gate.baseline import AcceptedFailure, Baseline
+from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import Cell
@@ -35,9 +35,9 @@ BROKEN_TWICE = (*BROKEN, "--concurrency", "2n,10", "--seeds", f"{SEEN_BROKEN}..{
 """Two runs that fail in the same way, since five nodes have ten clients in both cells."""
 
 
-def accepting(*signatures: Signature) -> Baseline:
-    """Return a baseline without scopes, as earlier releases wrote it."""
-    return Baseline(1, [AcceptedFailure(signature) for signature in signatures], every_check=True)
+def accepting(*signatures: Signature, cell: Cell = CELL) -> Baseline:
+    """Return a baseline that accepts these failures in the scope of the cell."""
+    return Baseline(SCHEMA, [AcceptedFailure(signature, scope=Scope.from_cell(cell)) for signature in signatures])
 
 
 class Rows:

@@ -1,6 +1,7 @@
 """A baseline excuses only the failures that it lists, and only where they were accepted."""
 
-import json
+import re
+import shlex
 from pathlib import Path
 
 import msgspec
@@ -13,20 +14,23 @@ from splitbrain.harness.campaign.gate.decision import evaluate_gate
 from splitbrain.harness.campaign.plan.schema import Gate
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.testing.keywords import define_case
-from support.runs.campaigns import CELL, STALE, accepting, summary
+from support.runs.campaigns import CELL, STALE, summary
 
 LOST = Signature("linearizable", "lost write")
-LEGACY = Signature("linearizable", "no order explains it", "read after write")
+UNEXPLAINED = Signature("linearizable", "no order explains it", "read after write")
+FATAL = Signature("log-patterns", "CORRUPT")
+SCOPE = baseline.Scope.from_cell(CELL)
 
 
 @pytest.fixture
 def failed(rows):
-    """A function: a fully checked run of this release with these failures, in a cell with these changes."""
+    """A function: a fully checked run with these failures, in a cell with these changes."""
 
     def row(*signatures, is_fully_checked=True, **changes):
-        fields = {"signatures": signatures, "legacy_signatures": (LEGACY,), "is_fully_checked": is_fully_checked}
+        fields = {"signatures": signatures, "is_fully_checked": is_fully_checked}
         return rows("invalid", signature=signatures[0], cell=msgspec.structs.replace(CELL, **changes), **fields)
 
     return row
@@ -41,6 +45,22 @@ def accept(tmp_path):
         return baseline.read_baseline(tmp_path / "known.json")
 
     return written
+
+
+@pytest.fixture
+def old_baseline(tmp_path):
+    """A function: a baseline of format 1 with these entries, each a signature, a note and a scope."""
+
+    def read(*entries):
+        failures = [{"signature": each, "note": note, "scope": scope, "legacy": True} for each, note, scope in entries]
+        (tmp_path / "old.json").write_bytes(msgspec.json.encode({"baseline": 1, "failures": failures}))
+        return baseline.read_baseline(tmp_path / "old.json")
+
+    return read
+
+
+def list_entries(known):
+    return {(entry.signature, entry.note, entry.scope) for entry in known.failures}
 
 
 @pytest.mark.parametrize("change", [{"system": "kv.py"}, {"workload": "set"}, {"tuning": "a=1"}, {"mutant": "Q1"}])
@@ -123,18 +143,38 @@ def test_an_entry_is_unused_only_if_its_scope_was_tested(rows, failed, accept):
     assert evaluate_gate([rows()], Gate(), known).gone == [STALE]
 
 
-def test_an_old_baseline_keeps_its_meaning_until_it_is_rewritten(rows, failed, accept):
-    old, later = accepting(LEGACY), [rows(), failed(LOST), failed(STALE, workload="set"), rows(cell=CELL)]
-    assert evaluate_gate(later, Gate(), old).new_failures == 0
-    assert evaluate_gate(later, Gate(), accept(failed(STALE), before=old)).new_failures == 2
+def test_an_old_entry_accepts_only_its_own_signature_in_its_own_scope(failed, old_baseline):
+    row = failed(STALE, LOST, FATAL)
+    old = old_baseline((STALE, "", SCOPE), (LOST, "", None))
+    assert [old.accepts(row, failure) for failure in row.failures] == [True, False, False]
+    assert not old.accepts(failed(STALE, workload="set"), STALE)
 
 
-def test_a_failure_accepted_from_an_old_run_matches_when_it_recurs(rows, failed, accept):
-    old_run = rows("invalid", signature=LEGACY)
-    decision = evaluate_gate([failed(STALE), failed(STALE, workload="set")], Gate(), accept(old_run))
-    assert decision.new_failures == 1
-    comparison = compare_campaigns([old_run], [failed(STALE, LOST)])
-    assert ([group.signature for group in comparison.new], comparison.gone) == ([LOST], [])
+def test_an_unused_entry_fails_nothing(rows, old_baseline):
+    decision = evaluate_gate([rows()], Gate(), old_baseline((STALE, "", SCOPE), (LOST, "", None)))
+    assert decision.passed
+    assert set(decision.gone) == {STALE, LOST}
+
+
+def test_a_rewrite_moves_each_note_to_the_failures_that_resemble_its_entry(failed, accept, old_baseline):
+    old = old_baseline((STALE, "#1", None), (UNEXPLAINED, "#2", None), (FATAL, "#3", None))
+    rewritten = accept(failed(STALE), failed(LOST), before=old)
+    assert list_entries(rewritten) == {(STALE, "#1; #2", SCOPE), (LOST, "#2", SCOPE), (FATAL, "#3", None)}
+    assert (FATAL, "#3", SCOPE) in list_entries(accept(failed(FATAL), before=rewritten))
+
+
+def test_a_rewrite_keeps_an_old_entry_that_has_a_scope(failed, accept, old_baseline):
+    rewritten = accept(failed(LOST), before=old_baseline((STALE, "#1", SCOPE)))
+    assert list_entries(rewritten) == {(STALE, "#1", SCOPE), (LOST, "#1", SCOPE)}
+
+
+def test_no_failure_resembles_an_entry_that_is_current_or_used_or_for_something_else(failed, accept, old_baseline):
+    old = old_baseline((STALE, "", SCOPE))
+    assert old.find_successions([failed(LOST)])
+    assert not accept(failed(STALE)).find_successions([failed(LOST)])
+    assert not old.find_successions([failed(STALE, LOST)])
+    assert not old.find_successions([failed(LOST, workload="set")])
+    assert not old.find_successions([failed(FATAL)])
 
 
 WORKLOAD = """
@@ -165,114 +205,82 @@ class Faulty(ObjectWorkload):
 """
 
 
-@pytest.mark.slow
-def test_an_accepted_stale_read_does_not_excuse_data_loss(splitbrain, monkeypatch):
+@pytest.fixture
+def gate(splitbrain, monkeypatch):
+    """A function: gate a campaign of a store with these bugs, and return the code, the new rules and the notices."""
     Path("faulty.py").write_text(WORKLOAD)
 
-    def gate(bugs, seed, *options):
+    def run(bugs, seed, *options):
         monkeypatch.setenv("BUGS", bugs)
         words = ["--env", "sim", "--nodes", 1, "--nemesis", "none", "--workload", "faulty.py", "--time-limit", 2]
         words += ["--seeds", f"{seed}..{seed}", "--shrink-budget", 0, "--store", bugs + str(seed)]
-        code, out, err = splitbrain("campaign", *words, "--gate", "--json", *options)
+        code, out, _ = splitbrain("campaign", *words, "--gate", "--json", *options)
         decision = summary(out)["gate"]
-        return code, [group["signature"]["rule"] for group in decision["failures"] if not group["known"]], err
+        new = [group["signature"]["rule"] for group in decision["failures"] if not group["known"]]
+        return code, new, decision["notices"]
 
+    return run
+
+
+@pytest.mark.slow
+def test_an_accepted_stale_read_does_not_excuse_data_loss(gate):
     assert gate("stale", 1, "--write-baseline", "known.json")[:2] == (1, ["stale read"])
     assert gate("stale", 2, "--baseline", "known.json")[:2] == (0, [])
     spelled = ("--workload", "faulty.py:Faulty", "--tuning", "reads=quorum")
     assert gate("stale", 3, "--baseline", "known.json", *spelled)[:2] == (0, [])
     assert gate("stale,lose", 2, "--baseline", "known.json")[:2] == (1, ["lost write"])
 
-    old = {"baseline": 1, "every_check": True, "failures": [{"signature": msgspec.to_builtins(LEGACY)}]}
-    Path("old.json").write_text(json.dumps(old))
-    _, new, err = gate("stale", 3, "--baseline", "old.json")
-    assert new == []
-    assert "old.json has unscoped entries" in err
-    assert "--write-baseline old.json" in err
+
+@pytest.mark.integration
+def test_the_gate_fails_with_an_old_baseline_and_prints_the_command_that_rewrites_it(gate, splitbrain):
+    entry = {"signature": UNEXPLAINED, "note": "stale reads"}
+    Path("my old.json").write_bytes(msgspec.json.encode({"baseline": 1, "version": "0.1.0", "failures": [entry]}))
+    code, new, notices = gate("stale,lose", 2, "--baseline", "my old.json")
+    assert (code, set(new)) == (1, {"stale read", "lost write"})
+
+    (command,) = re.findall(r"`splitbrain (.*?)`", " ".join(notices))
+    words = shlex.split(command)
+    splitbrain(*words)
+    rewritten = baseline.read_baseline(Path("my old.json"))
+    assert {(each.signature.rule, each.note) for each in rewritten.failures} == {(rule, "stale reads") for rule in new}
+    code, out, _ = splitbrain(*words[:2], "--baseline", "my old.json", "--json")
+    assert (code, summary(out)["notices"]) == (0, [])
 
 
-@pytest.mark.parametrize("loss", [LOST, Signature("linearizable", "lost element")])
-def test_only_an_earlier_release_means_dirty_reads_by_a_loss(failed, accept, loss):
-    dirty = Signature("linearizable", "dirty read")
-    current = accept(failed(loss))
-    assert not current.accepts(failed(dirty), dirty)
-    assert not accept(failed(dirty)).accepts(failed(loss), loss)
-
-    old = msgspec.structs.replace(current, names_dirty_reads=False)
-    for accepted in (old, accept(failed(dirty), before=old)):
-        assert accepted.accepts_exactly(failed(dirty, loss))
-
-    assert not compare_campaigns([failed(loss)], [failed(dirty)]).new
-    assert compare_campaigns([msgspec.structs.replace(failed(loss), names_dirty_reads=True)], [failed(dirty)]).new
-
-
-@pytest.mark.parametrize(
-    ("rule", "shape", "is_accepted"),
-    [
-        ("dirty read", "", True),
-        ("stale read", "", True),
-        ("a version goes back", "read", True),
-        ("no order explains it", "get", True),
-        ("no order explains it", "cas", False),
-        ("lost write", "", False),
-    ],
-)
-def test_a_dirty_read_of_a_concurrent_write_is_accepted_under_its_other_names(failed, accept, rule, shape, is_accepted):
-    dirty = Signature("linearizable", "dirty read", "concurrent writes")
-    other = Signature("linearizable", rule, shape)
-    assert accept(failed(other)).accepts(failed(dirty), dirty) == is_accepted
-    assert bool(compare_campaigns([failed(other)], [failed(dirty)]).new) != is_accepted
-    assert not accept(failed(dirty)).accepts(failed(other), other)
-
-
-@pytest.mark.parametrize(
-    ("rule", "is_accepted"),
-    [
-        ("erase no longer succeeds at a node", True),
-        ("erase no longer succeeds on a key", False),
-        ("a size of value is no longer accepted", False),
-    ],
-)
-def test_an_earlier_baseline_accepts_the_kinds_that_its_audits_left_untried(rows, tmp_path, rule, is_accepted):
-    first, further = Signature("recovery", "write no longer succeeds at a node"), Signature("recovery", rule)
-    current = baseline.write_baseline(
-        tmp_path / "known.json", [rows("invalid", signature=first, legacy_signatures=(first,))]
-    )
-    earlier = msgspec.structs.replace(current, exact_signatures=False)
-    both = rows("invalid", signature=first, signatures=(first, further), legacy_signatures=(first,))
-    assert earlier.accepts(both, further) == is_accepted
-    assert not earlier.accepts(rows("invalid", signature=further, legacy_signatures=(further,)), further)
-    assert not current.accepts(both, further)
-    assert baseline.write_baseline(tmp_path / "known.json", [both], earlier).accepts(both, further)
+@pytest.mark.parametrize("scope", [None, SCOPE])
+def test_an_old_entry_does_not_excuse_another_check_of_the_same_run(rows, failed, old_baseline, scope):
+    stored = msgspec.to_builtins(failed(STALE, FATAL)) | {"legacy_signatures": [UNEXPLAINED, FATAL]}
+    row = msgspec.json.decode(msgspec.json.encode(stored), type=Row)
+    old = old_baseline((UNEXPLAINED, "", scope), (STALE, "", scope))
+    assert evaluate_gate([rows(), row], Gate(), old).verdict is Verdict.INVALID
+    assert not old.accepts(row, FATAL)
 
 
 HIDDEN = Signature("login", "cannot log in with $PW $PW today")
+RENAMED = Signature("login", "cannot log in with $OTHER $OTHER today")
 REVEALED = Signature("login", "cannot log in with correct horse today")
 
 
-def write_as_earlier_release(accept, *rows):
-    return msgspec.structs.replace(accept(*rows), hides_secrets=False)
+@pytest.mark.parametrize("scope", [None, SCOPE])
+def test_an_entry_with_a_secret_is_not_shown_and_a_rewrite_keeps_only_its_note(failed, accept, old_baseline, scope):
+    old = old_baseline((REVEALED, "#7", scope))
+    decision = evaluate_gate([failed(HIDDEN)], Gate(), old)
+    assert decision.verdict is Verdict.INVALID
+    assert b"horse" not in msgspec.json.encode(decision)
+    assert list_entries(accept(failed(HIDDEN), before=old)) == {(HIDDEN, "#7", SCOPE)}
 
 
-def test_an_earlier_entry_with_a_secret_accepts_its_failure_and_no_other(failed, accept):
-    earlier = write_as_earlier_release(accept, failed(REVEALED))
-    assert earlier.accepts(failed(HIDDEN), HIDDEN)
-    for rule in ("cannot log out with $PW $PW today", "cannot log in with $PW today", "$PW"):
-        assert not earlier.accepts(failed(Signature("login", rule)), Signature("login", rule))
+def test_an_unused_entry_is_shown_without_its_secret(rows, failed, accept, monkeypatch):
+    known = accept(failed(REVEALED))
+    assert not evaluate_gate([failed(HIDDEN)], Gate(), known).unused
+    monkeypatch.setenv("DB_PASSWORD", "correct horse")
+    decision = evaluate_gate([rows()], Gate(), known)
+    assert decision.unused
+    assert b"horse" not in msgspec.json.encode(decision)
 
 
-def test_a_rewritten_baseline_loses_the_secret_and_keeps_the_note(failed, accept):
-    earlier = write_as_earlier_release(accept, failed(REVEALED))
-    noted = msgspec.structs.replace(earlier, failures=[msgspec.structs.replace(earlier.failures[0], note="#7")])
-    rewritten = accept(failed(HIDDEN), before=noted)
-    assert [(entry.signature, entry.note) for entry in rewritten.failures] == [(HIDDEN, "#7")]
-    assert rewritten.hides_secrets
-    assert accept(failed(STALE), before=noted).accepts(failed(HIDDEN), HIDDEN)
-
-
-def test_in_a_new_baseline_only_a_secret_stands_for_a_secret(failed, accept):
-    renamed = Signature("login", "cannot log in with $OTHER $OTHER today")
-    assert accept(failed(HIDDEN)).accepts(failed(renamed), renamed)
+def test_only_a_secret_stands_for_a_secret(failed, accept):
+    assert accept(failed(HIDDEN)).accepts(failed(RENAMED), RENAMED)
     assert not accept(failed(HIDDEN)).accepts(failed(REVEALED), REVEALED)
     assert not accept(failed(REVEALED)).accepts(failed(HIDDEN), HIDDEN)
 
@@ -287,8 +295,8 @@ def test_a_scope_has_no_secret_and_matches_an_earlier_scope_that_has(failed, acc
         assert not scope.includes(failed(STALE, tuning="password=Made-up-7391").cell, row.spellings)
 
 
-def test_a_failure_is_neither_new_nor_gone_because_its_secret_is_now_hidden(failed):
-    comparison = compare_campaigns([failed(REVEALED)], [failed(HIDDEN)])
+def test_a_failure_is_neither_new_nor_gone_because_its_secret_has_another_name(failed):
+    comparison = compare_campaigns([failed(RENAMED)], [failed(HIDDEN)])
     assert (len(comparison.known), comparison.new, comparison.gone) == (1, [], [])
 
 
@@ -301,8 +309,7 @@ def test_a_setting_whose_name_only_sounds_secret_keeps_its_scope(failed, accept,
 
 def test_an_operator_with_a_dollar_sign_is_no_placeholder(failed, accept):
     accepted, other = Signature("updates", "$set was lost"), Signature("updates", "$inc was lost")
-    for known in (accept(failed(accepted)), write_as_earlier_release(accept, failed(accepted))):
-        assert not known.accepts(failed(other), other)
+    assert not accept(failed(accepted)).accepts(failed(other), other)
     assert not accept(failed(STALE, tuning="update=$set")).accepts(failed(STALE, tuning="update=$inc"), STALE)
 
 

@@ -236,7 +236,7 @@ def test_bad_beats_not_shown(rows):
 
 def test_a_cell_needs_a_fully_checked_run_of_its_own(rows, tmp_path):
     other_cell = msgspec.structs.replace(CELL, nemesis="pause")
-    unchecked = rows("invalid", legacy_signatures=(STALE,), unchecked="n2 stayed down")
+    unchecked = rows("invalid", unchecked="n2 stayed down")
     accepted = write_baseline(tmp_path / "known.json", [unchecked])
     decision = evaluate_gate([unchecked, rows(cell=other_cell, faults={"pause": 1})], Gate(), accepted)
     assert [one.check for one in decision.findings if one.verdict is not Verdict.VALID] == ["evidence"]

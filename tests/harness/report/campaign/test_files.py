@@ -15,7 +15,6 @@ from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign.gate.baseline import AcceptedFailure, Baseline, read_baseline
 from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.decision import GateDecision, evaluate_gate
 from splitbrain.harness.campaign.plan.schema import Gate
@@ -59,7 +58,7 @@ def page(text):
 def mixed(rows, reason="it is invalid"):
     return [
         *rows.many(3),
-        *rows.many(4, "invalid", reason=reason),
+        *rows.many(4, "invalid", reason=reason, is_fully_checked=True),
         rows("invalid", signature=Signature("recovery", "a < b | c")),
         rows("crash", ended="out of time", reason=reason),
         rows("unknown"),
@@ -202,10 +201,8 @@ def test_an_annotation_is_one_line_whatever_it_says(rows):
 
 
 def test_a_failure_that_is_known_is_no_error(rows):
-    assert (
-        github.render_annotations(evaluate_gate([*rows.many(3), *rows.many(3, "invalid")], Gate(), accepting(STALE)))
-        == []
-    )
+    night = [*rows.many(3), *rows.many(3, "invalid", is_fully_checked=True)]
+    assert github.render_annotations(evaluate_gate(night, Gate(), accepting(STALE))) == []
 
 
 @pytest.mark.parametrize("letter", ["x", "ü", "漢"])
@@ -266,20 +263,6 @@ def test_a_baseline_is_written_accepted_and_said(splitbrain, broken):
 
 
 @pytest.mark.integration
-def test_a_baseline_that_is_written_anew_keeps_what_was_known_with_its_notes(splitbrain, broken, tmp_path):
-    first = Signature(**json.loads(next(broken.glob("0*/row.json")).read_text())["legacy_signatures"][0])
-    old = [AcceptedFailure(first, "issue 7"), AcceptedFailure(Signature("recovery", "liveness"), "issue 8")]
-    (tmp_path / "known.json").write_bytes(msgspec.json.encode(Baseline(1, old)))
-    code, _, err = splitbrain("gate", broken, "--baseline", "known.json", "--write-baseline", "new.json")
-    assert code == 2
-    assert "known.json accepts every other failure in a run that has a listed failure" in err
-    written = read_baseline(tmp_path / "new.json")
-    assert written.every_check
-    assert old[1] in written.failures
-    assert {(entry.note, entry.scope.mutant) for entry in written.failures if entry.scope} == {("issue 7", "C1")}
-
-
-@pytest.mark.integration
 def test_a_baseline_that_cannot_be_written_is_one_line(splitbrain, broken):
     code, out, err = splitbrain("gate", broken, "--write-baseline", "absent/known.json")
     assert (code, out, err.count("\n")) == (254, "", 1)
@@ -294,7 +277,7 @@ def test_a_baseline_that_cannot_be_written_is_one_line(splitbrain, broken):
         ("[]", "not a baseline"),
         ("{}", "not a baseline"),
         ("nonsense", "not a baseline"),
-        ('{"baseline": 9, "version": "7.0"}', "written by splitbrain 7.0 with schema 9; this version reads schema 1"),
+        ('{"baseline": 9, "version": "7.0"}', "written by splitbrain 7.0 with schema 9"),
         (None, "No such file"),
     ],
 )

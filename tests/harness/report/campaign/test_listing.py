@@ -64,7 +64,7 @@ def test_failures_that_differ_in_their_point_are_listed_once_with_all_points_and
 
 
 def test_the_gate_still_tells_the_points_apart(night):
-    decision = evaluate_gate(night, Gate(), accepting(night[3].signature, STALE))
+    decision = evaluate_gate(night, Gate(), accepting(night[3].signature, STALE, cell=CELL))
     assert [(one.signature, one.known) for one in decision.failures if not one.known] == [(night[4].signature, False)]
     assert [one.points for one in decision.listed_failures if not one.known] == [[POINTS[1]]]
     assert len(evaluate_gate(night, Gate()).failures) == 3
