@@ -32,6 +32,7 @@ from splitbrain.harness.shrink.summary import Summary
 from splitbrain.harness.store import RunDirectory, Say, claim_directory, create_run_directory
 from splitbrain.harness.stored_runs.artefact import Artefact
 from splitbrain.harness.systems import can_simulate
+from splitbrain.harness.version import VERSION
 
 _ENVIRONMENTS = ("local", "docker")
 """Where splitbrain can start fresh clusters of any system."""
@@ -63,6 +64,20 @@ def shrink(
     `prepare` is called with the name of the chosen environment before anything runs, since `local` needs this process
     to be in a private namespace. Ctrl-C ends the search, and the result so far is saved.
     """
+    summary, shrunk = _search(failure, request, prepare, say, status)
+    recorded_version = failure.artefact.version
+    if shrunk is None and recorded_version != VERSION:
+        note = (
+            f"splitbrain {short(recorded_version, 40)} recorded the failure, and this version may give it another "
+            "signature; if `splitbrain replay` of the run fails differently, shrink that replay"
+        )
+        summary = replace(summary, notes=[*summary.notes, note])
+    return summary, shrunk
+
+
+def _search(
+    failure: RecordedFailure, request: Request, prepare: Callable[[str], None], say: Say, status: Status
+) -> tuple[Summary, ShrunkRun | None]:
     if not uses_simulator(failure.artefact.definition, request.environment, request.system):
         confirmed = _confirm_test(failure.artefact, request)
         prepare(confirmed.environment)

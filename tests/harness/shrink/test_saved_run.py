@@ -182,3 +182,13 @@ def test_a_stored_summary_is_not_trusted_and_may_be_old(failure, shrunk):
     file.write_text(json.dumps({name: stored[name] for name in stored.keys() - {"saved", *hostile}}))
     assert render_shrunk_run(failure.run)
     assert build_report(file.parent).render_html()
+
+
+@pytest.mark.integration
+def test_a_signature_that_only_another_version_gives_is_not_found_and_that_version_is_named(splitbrain, failure):
+    artefact = json.loads((failure.run / "artefact.json").read_text())
+    artefact["failure"] = {"checker": "linearizable", "rule": "a rule that is gone"}
+    Path("artefact.json").write_text(json.dumps(artefact | {"version": "0.0.7"}))
+    code, out, _ = splitbrain("shrink", "artefact.json", "--budget", 1, "--json")
+    assert code == 2
+    assert any("0.0.7" in note for note in json.loads(out)["notes"])
