@@ -79,8 +79,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     """The name of the campaign's directory."""
     plan: dict[str, Any]
     """The plan, with the keys of a plan file. A plan that explores without a time limit is stored without a time limit.
-    Before 0.3.0, a plan had no `client`, `preload`, `look_for`, `revision`, `budget.until_all_hit` or
-    `gate.fail_on_warnings`.
+    An absent key has its default.
     """
     cells: list[Cell]
     """Every combination of the values of the plan's axes."""

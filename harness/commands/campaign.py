@@ -35,6 +35,7 @@ from splitbrain.harness.commands.console.parameters import Argument, Flag, Store
 from splitbrain.harness.commands.gate import GateOptions, GateRunner, print_decision
 from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.options import PLAN_KEYS, declare, is_omitted
+from splitbrain.harness.definition.revisions import describe_stale_seed
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.safety.escape import shell, short
 from splitbrain.harness.systems import choose_system
@@ -281,8 +282,8 @@ def campaign_command(
         splitbrain campaign kv_campaign.toml --gate
 
     You can vary --env, --nodes, --workload, --nemesis, --concurrency, --rate, --interval, --system, --compose,
-    --mutant, --tuning, --clock and --revision. To vary --nemesis or --tuning, whose values contain commas, repeat the
-    option. The defaults are as for `splitbrain run`, except that --env is sim, or docker for a Compose project.
+    --mutant, --tuning and --clock. To vary --nemesis or --tuning, whose values contain commas, repeat the option. The
+    defaults are as for `splitbrain run`, except that --env is sim, or docker for a Compose project.
 
     A run that crashes or hangs does not affect the other runs. The command exits with 0 if all runs are valid, with 1
     if a run is invalid, and with 2 if the verdict is unknown. With --gate, the exit code is the decision of the gate.
@@ -305,6 +306,7 @@ def campaign_command(
         _prune_store(campaign.store, loaded_plan, terminal, campaign)
     else:
         loaded_plan = _load_plan(plan, options)
+        _comment_on_revisions(loaded_plan, terminal)
         if dry_run:
             _print_dry_run(loaded_plan, store, shard_spec, may_shorten, terminal)
             return
@@ -386,6 +388,15 @@ def _load_plan(path: Path | None, options: dict[str, Any]) -> Plan:
     from splitbrain.harness.campaign.plan.load import load_plan
 
     return load_plan(path, options)
+
+
+def _comment_on_revisions(plan: Plan, terminal: Terminal) -> None:
+    """Say if the plan's seeds are stale, or if it varies the revision, which selects nothing."""
+    for revision in plan.axes.revision:
+        if isinstance(revision, int) and (notice := describe_stale_seed(revision)):
+            terminal.say(notice)
+    if len(plan.axes.revision) > 1:
+        terminal.say("all values of `revision` give the same runs, so remove that axis")
 
 
 def _create_campaign(store: Path, plan: Plan, shard_spec: tuple[int, int], terminal: Terminal) -> CampaignDirectory:

@@ -444,7 +444,7 @@ class Plan(_StrictModel):
 
     def to_record(self) -> dict[str, Any]:
         """Return the plan as a campaign stores it: with all defaults spelled out, except those that are open."""
-        # Earlier releases do not know these settings, so they are stored only if they are used.
+        # These settings are stored only if they are used.
         unused_budget = set() if self.budget.until_all_hit else {"until_all_hit"}
         unused_axes = {"revision"} if self.axes.revision == [NONE] else set()
         record = self.model_dump(mode="json", exclude={"axes": self.open_axes | unused_axes, "budget": unused_budget})

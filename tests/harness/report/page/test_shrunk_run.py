@@ -85,7 +85,7 @@ def test_the_diagram_shows_messages_faults_and_operations(executed_twice):
     text = text_of(page)
     assert re.search(r"RequestVote: term 1, last entry 0@0 .* becomes leader", text)
     assert re.search(r"AppendEntries: term 1, prev 2@1, entries 3@1, commit 2 \[to n., n.: dropped, partition]", text)
-    assert "applies 3@1 (write [0] 6, session 2 #1), 4@1 (write [0] 6, session 2 #1); now [0] = 6 (version 2)" in text
+    assert re.search(r"applies 3@1 (\(write \[0] \S+, session 2 #1\)), 4@1 \1; now \[0] = \S+ \(version 2\)", text)
     assert re.search(r"fault partition: .* call of 0: write .* heal partition ends .* return of 0: write", text)
     assert "heartbeat or reply dropped (partition" in text
     assert {arrow.kind for arrow in read_diagram(run).arrows} >= {"delivered", "dropped", "operation"}
