@@ -274,7 +274,7 @@ class GateRunner:
         file = shell(str(path))
         command = f"splitbrain gate {shell(str(campaign.path))} --baseline {file} --write-baseline {file}"
         return [
-            f"new failures resemble entries of {path} that lack a scope or have an older format. To rewrite the file "
+            f"new failures resemble entries that another version has written to {path}. To rewrite the file "
             f"with all failures of this campaign, and keep your notes, run `{command}`. Then review the file, and "
             "delete the entries of bugs that are really new"
         ]

@@ -165,7 +165,7 @@ class FailedPoint(Struct, frozen=True):
 
     A run with stress settings or many keys may reach points that other runs cannot. `passes` counts the retries that
     have not failed. A failure that was stored without a `context` is retried in any context. `rules` are the rules that
-    the run broke (`run.rounds.retries`); earlier releases did not store them.
+    the run broke (`run.rounds.retries`).
     """
 
     profile: str

@@ -90,7 +90,7 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     - `writes`: The writes that were at stake in a power failure.
     - `lost`: What a power failure lost: the total `bytes`, the lost bytes of each of the `files`, and the `names` of
       the directory operations that were undone. `more_files` and `more_names` count the entries that are not listed.
-      Since 0.3.0, `never_synced` lists the files of which nothing had been durable.
+      `never_synced` lists the files of which nothing had been durable.
     - `corrupted`: The `file` and the `offset` of a flipped bit.
     - `writes_after_misread`: How often a node wrote to its disk after it had read corrupted data.
     - `off_ms`, `rate`: The measured error of a clock in milliseconds, and the measured speed of the clock.

@@ -47,7 +47,7 @@ def render_comparison(summary: Summary) -> list[str]:
     saved = summary.saved
     if after is None or saved is None:  # earlier releases recorded only the size of the test
         return [f"shrunk         {summary.before.format_change(after)}"] if after else []
-    contents = f"{_count(saved.operations, 'operation')} with the final reads, {_count(saved.faults, 'fault')}"
+    contents = f"{_count(saved.operations, 'operation')} with the audit, {_count(saved.faults, 'fault')}"
     if saved.rounds:
         contents += f" in {_count(saved.rounds, 'round')} of a scenario with {_count(after.faults, 'fault')}"
     if saved.counterexample:

@@ -173,7 +173,7 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
         f"tested         {test.tested}, workload {test.workload}, "
         f"{len(test.nodes)} {test.environment} {pluralize('node', len(test.nodes))}",
         *(f"{label:<14} {text}" for label, text in describe_subject(results, test) if label != "version"),
-        *_render_counts(results),
+        *_render_counts(test, results),
     ]
     if results.verdict != Verdict.VALID:
         lines += _summarize_errors(results.errors)
@@ -289,9 +289,11 @@ def _count_faults(rows: Iterable[FaultRow]) -> str:
     return ", ".join(f"{count} {name}" for name, count in Counter(row.fault for row in rows).items())
 
 
-def _render_counts(results: Results) -> list[str]:
+def _render_counts(test: Test, results: Results) -> list[str]:
     """Return the numbers of operations, faults and elections, the faults that were skipped, and the coverage."""
-    operations = results.operations
+    operations = "{total}: {ok} ok, {fail} fail, {info} info".format(**results.operations)
+    if test.operations is not None:
+        operations = f"{len(test.operations)} listed; with the audit {operations}"
     faults = _count_faults(omit_closing(results.faults)) or "none"
     if closing := _count_faults(row for row in results.faults if row.reads_copies):
         faults += f"; then {closing} to read every node's copy"
@@ -305,7 +307,7 @@ def _render_counts(results: Results) -> list[str]:
         results.warnings,
     )
     lines = [
-        "operations     {total}: {ok} ok, {fail} fail, {info} info".format(**operations),
+        f"operations     {operations}",
         f"faults         {faults}",
         *_render_rounds(results.rounds or ()),
         *(f"skipped        {', '.join(names)}: {reason}" for (_, reason), names in skipped.items()),

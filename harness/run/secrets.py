@@ -27,7 +27,7 @@ from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.options import to_arguments
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.failures.signature import plain_words, without_details
+from splitbrain.harness.failures.signature import plain_words
 from splitbrain.harness.safety.hiding import Secrets, list_strings, select_secrets
 from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.matching import Value
@@ -96,5 +96,5 @@ class RunSecrets:
 
 def _list_remains_in_signatures(values: Iterable[Value]) -> list[Value]:
     """Return what is left of each value in a signature, which drops the digits and symbols of a message."""
-    remains = (value._replace(text=reduce(value.text)) for value in values for reduce in (plain_words, without_details))
+    remains = (value._replace(text=plain_words(value.text)) for value in values)
     return [value for value in remains if len(value.text) >= MIN_SECRET_LENGTH]

@@ -23,6 +23,4 @@ class Occurrence(msgspec.Struct, frozen=True, omit_defaults=True):
     length: Annotated[int, msgspec.Meta(ge=1, le=MAX_OCCURRENCE_BYTES)]
     """The length of the secret in bytes."""
     checksum: Count | None = None
-    """If the place is in the `results.json` of an earlier release, which had secrets: the CRC-32 of the string to which
-    `offset` refers.
-    """
+    """If the place is in `results.json` itself: the CRC-32 of the string to which `offset` refers."""

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.definition.builder import fix_tuning, node_names, with_schedule
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
@@ -28,8 +29,9 @@ from splitbrain.harness.shrink import variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.shrink.summary import Size
+from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
-from splitbrain.harness.stored_runs.run import SavedResults, read_results
+from splitbrain.harness.stored_runs.run import SavedResults, read_events, read_results
 
 _FIELDS_RESET_TO_DEFAULT = ("check_limit_s",)
 
@@ -79,7 +81,7 @@ def read_failure(path: Path, check: str | None = None, same_shape: bool = False,
     target = Target(matches[0], same_shape, alike_rules)
     test = artefact.definition
     operations = None
-    if test.operations:
+    if test.operations is not None:
         operations = len(test.operations)
     elif results:
         operations = results.operations.get("total")
@@ -122,6 +124,8 @@ def to_original(failure: RecordedFailure, system: str | None = None, workload: s
     require_possible(test)
     at_ns = violation_ns(failure.run, target) if failure.run else None
     size = failure.size
+    if failure.run and recorded.operations is None:
+        size = replace(size, operations=_count_workload_operations(failure.run, recorded))
     if recorded.environment != SimEnvironment.name or recorded.has_rounds:
         leaders = read_recording(recorded, artefact.schedule, failure.run).leaders if recorded.has_rounds else {}
         schedule = tuple(_follow_leader(window, leaders.get(window.begin_ns)) for window in artefact.schedule)
@@ -141,6 +145,17 @@ def to_original(failure: RecordedFailure, system: str | None = None, workload: s
     # A schedule changes the run of programs, so trying all of it would rarely be worth its cost.
     repeats = (*prefix, test) if test.simulates_programs else (*prefix, scheduled, test)
     return Original(target, size, scheduled, at_ns, repeats, failure.is_unrepeatable)
+
+
+def _count_workload_operations(run: Path, test: Test) -> int | None:
+    """Return how many operations began between the start and the time limit. A shrunk test does not list the audit."""
+    results = read_results(run)
+    events = read_events(run / HISTORY)
+    if results is None or events is None:
+        return None
+    began_ns = results.began_ns or 0
+    invocations = (event for event in events if event.type == "invoke" and event.process != NEMESIS)
+    return sum(0 <= event.time - began_ns < variants.limit_ns(test) for event in invocations)
 
 
 def _to_simulated_test(artefact: Artefact) -> Test:

@@ -34,9 +34,8 @@ This page describes the files that splitbrain stores, for programs that read the
 [The files of a campaign](#the-files-of-a-campaign).
 
 A format can gain fields, and [old files stay readable](../compatibility.md). The column "since" names the release that
-added a field or a file. It is empty if every release has the field. Files of earlier releases lack such a field, and
-so can files from an early build of the named release. Your program should also accept names of checks, faults,
-operations, steps, causes and warnings that it does not know.
+added a field or a file. It is empty if every file has the field. Your program should also accept names of checks,
+faults, operations, steps, causes and warnings that it does not know.
 
 An *optional* field can also be absent from a current file: either it does not apply, or its value would be null, false,
 zero or empty. A *map* is a JSON object whose keys are names, such as the names of nodes. A field whose name ends in

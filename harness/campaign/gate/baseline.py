@@ -2,9 +2,10 @@
 
 An entry accepts its own signature, in its own scope. The age of the file changes nothing about that.
 
-An entry is *old* if it has no scope, or if its file has a lower format than `SCHEMA`. The failure that it was written
-for may have another signature by now, and then fails the gate. `Baseline.find_successions` guesses which failure that
-is. The guess only decides where `write_baseline` puts the entry's note, and whether the gate suggests a rewrite.
+An entry is *old* if it has no scope, is marked as `legacy`, or was written by another version. The failure that it was
+written for may have another signature by now, and then fails the gate. `Baseline.find_successions` guesses which
+failure that is. The guess only decides where `write_baseline` puts the entry's note, and whether the gate suggests a
+rewrite.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from splitbrain.harness.campaign.warnings import list_warnings
 from splitbrain.harness.definition.options import hide_option
@@ -32,8 +34,7 @@ from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.version import VERSION
 
-SCHEMA = 2
-"""The format that is written. All lower formats are read too, and their further fields are ignored."""
+SCHEMA = 1
 
 _UNDERSCORE_INSENSITIVE_SYSTEMS = frozenset({"raft"})
 """Frozen for existing files: the systems for which a scope treats `snapshot_entries` and `snapshot-entries` as equal.
@@ -112,6 +113,10 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
     """Free text, such as the number of a bug report."""
     scope: Scope | None = None
     """Where the failure is accepted. An entry without a scope accepts nothing."""
+    legacy: bool | msgspec.UnsetType = msgspec.UNSET
+    """True if the entry was written for all violations of its check in a run. It still accepts only its own signature,
+    but a rewrite copies its note to the other violations.
+    """
 
     def applies_to(self, row: Row) -> bool:
         """Return whether the entry has a scope that includes the run."""
@@ -210,7 +215,7 @@ class Baseline(msgspec.Struct, frozen=True):
     def find_successions(self, rows: Sequence[Row]) -> list[Succession]:
         """Return each failure in `rows` that is not accepted, with each old entry that it resembles."""
         failures = _list_failures(rows)
-        old = [entry for entry in self.failures if entry.scope is None or self.baseline < SCHEMA]
+        old = [entry for entry in self.failures if entry.scope is None or entry.legacy or self.version != VERSION]
         return [
             Succession(row, failure, entry)
             for entry in old
@@ -227,12 +232,15 @@ def _select_resembling(failures: Sequence[_RunFailure], entry: AcceptedFailure) 
     """Return the failures that have the entry's signature or, if there are none, all failures of the entry's check.
 
     For example, a stale read and a lost write both resemble the entry `no order explains it`, but only the stale read
-    resembles the entry `stale read`. If the entry has a scope, failures outside that scope do not count.
+    resembles the entry `stale read`. If the entry has a scope, failures outside that scope do not count. A `legacy`
+    entry with a scope accepts its own signature, so it always resembles the other failures of its check.
     """
     if entry.scope is not None:
         failures = [(row, failure) for row, failure in failures if entry.applies_to(row)]
     same = [(row, failure) for row, failure in failures if entry.names(failure) or entry.reveals_secret_of(failure)]
-    return same or [(row, failure) for row, failure in failures if failure.checker == entry.signature.checker]
+    if same and not (entry.legacy and entry.scope):
+        return same
+    return [(row, failure) for row, failure in failures if failure.checker == entry.signature.checker]
 
 
 EMPTY_BASELINE = Baseline(SCHEMA)
@@ -249,10 +257,10 @@ def read_baseline(path: Path) -> Baseline:
         baseline = untrusted.decode(path, content, Baseline)
     except BadRecord as error:
         raise UsageError(f"--baseline {path}: not a baseline ({error.reason}); {hint}") from None
-    if not 1 <= baseline.baseline <= SCHEMA:
+    if baseline.baseline != SCHEMA:
         raise UsageError(
             f"--baseline {path}: written by splitbrain {short(baseline.version)} with schema {baseline.baseline}; "
-            f"this version reads schemas 1 to {SCHEMA}"
+            f"this version reads schema {SCHEMA}"
         )
     return baseline
 
@@ -288,7 +296,7 @@ def _accept_failures(rows: Sequence[Row], previous: Baseline) -> list[AcceptedFa
             replaced.add(entry)
 
     added = {AcceptedFailure(failure, "; ".join(texts), scope) for (failure, scope), texts in notes.items()}
-    kept = set(previous.failures) - replaced
+    kept = {replace(entry, legacy=msgspec.UNSET) for entry in previous.failures if entry not in replaced}
     return sorted(added | kept, key=_build_sort_key)
 
 

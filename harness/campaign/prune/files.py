@@ -47,7 +47,7 @@ _HEADER_PATTERNS = {
 }
 """Patterns for the first bytes of optional files, by name or suffix. They must keep matching the files in old stores.
 
-Images written by earlier releases have no recognisable header, so they are never deleted.
+An image without such a header is never deleted.
 """
 _HEADER_BYTES = 4096
 

@@ -49,11 +49,12 @@ def accept(tmp_path):
 
 @pytest.fixture
 def old_baseline(tmp_path):
-    """A function: a baseline of format 1 with these entries, each a signature, a note and a scope."""
+    """A function: a baseline of another version with these entries, each a signature, a note and a scope."""
 
     def read(*entries):
-        failures = [{"signature": each, "note": note, "scope": scope, "legacy": True} for each, note, scope in entries]
-        (tmp_path / "old.json").write_bytes(msgspec.json.encode({"baseline": 1, "failures": failures}))
+        failures = [{"signature": each, "note": note, "scope": scope} for each, note, scope in entries]
+        stored = {"baseline": 1, "version": "0.2.0", "failures": failures}
+        (tmp_path / "old.json").write_bytes(msgspec.json.encode(stored))
         return baseline.read_baseline(tmp_path / "old.json")
 
     return read
@@ -254,6 +255,17 @@ def test_an_old_entry_does_not_excuse_another_check_of_the_same_run(rows, failed
     old = old_baseline((UNEXPLAINED, "", scope), (STALE, "", scope))
     assert evaluate_gate([rows(), row], Gate(), old).verdict is Verdict.INVALID
     assert not old.accepts(row, FATAL)
+
+
+def test_a_legacy_entry_accepts_only_its_signature_and_passes_its_note_on_once(failed, accept):
+    old = baseline.Baseline(baseline.SCHEMA, [baseline.AcceptedFailure(STALE, "#7", SCOPE, legacy=True)])
+    row = failed(STALE, UNEXPLAINED)
+    assert evaluate_gate([row], Gate(), old).verdict is Verdict.INVALID
+    assert [each.failure for each in old.find_successions([row])] == [UNEXPLAINED]
+
+    rewritten = accept(row, before=old)
+    assert list_entries(rewritten) == {(STALE, "#7", SCOPE), (UNEXPLAINED, "#7", SCOPE)}
+    assert not rewritten.find_successions([failed(STALE, Signature(STALE.checker, "another rule"))])
 
 
 HIDDEN = Signature("login", "cannot log in with $PW $PW today")
