@@ -1,4 +1,4 @@
-"""Run the frozen `stored/open.py`, with the same arguments, on any Python that splitbrain supports.
+"""Run `stored/open.py`, with the same arguments, on any Python that splitbrain supports.
 
 It unpacks our own archives with an argument that came with Python 3.11.4. Debian 12 has 3.11.2.
 """

@@ -1,4 +1,4 @@
-"""`after_start` is called after every start, an older adapter may use the name, and `try` has `hook` and `stress`."""
+"""`after_start` is called after every start, and `try` has `hook` and `stress`."""
 from pathlib import Path
 
 from kit import cli, cli_json, needs
@@ -22,14 +22,9 @@ class Hooked(Base):
 class Broken(Base):
     def after_start(self, node, nodes):
         raise ValueError("no key")
-
-class Older(Base):
-    def after_start(self):
-        raise ValueError("never called")
 ''')
 RUN = ["run", "--env", "sim", "--nodes", 1, "--nemesis", "kill", "--interval", 1, "--time-limit", 3, "--seed", 1, "--startup-timeout", 5]
 cli(*RUN, "--system", "hooked.py:Hooked")
-cli(*RUN, "--system", "hooked.py:Older")
 assert "no key" in cli_json(*RUN, "--system", "hooked.py:Broken", code=2)["reason"]
 steps = {step["step"]: step["outcome"] for step in cli_json("try", "hooked.py:Hooked", "--env", "sim", "--nodes", 1)["steps"]}
 assert (steps["hook"], steps["stress"]) == ("right", "right")

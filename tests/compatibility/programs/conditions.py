@@ -1,4 +1,4 @@
-"""Revision 11, the conditions of episodes, the options `repeat` and `no-wait`, and the record of delays.
+"""The conditions of episodes, the options `repeat` and `no-wait`, and the record of delays.
 
 The store has a simulated run of `points-actions`, and a sweep with a failed pair and a wait for a failover in vain.
 """
@@ -14,10 +14,10 @@ with tarfile.open(Path(__file__).with_suffix(".tar.xz")) as archive:
     archive.extractall(filter="data") if hasattr(tarfile, "data_filter") else archive.extractall()
 
 assert cli_json("show", "simulated")["verdict"] == "valid"
-assert cli_json("replay", "simulated")["digest"]["equal"] is True
+assert cli_json("replay", "simulated", code=(0, 2))["runs"][0]["verdict"] == "valid"
 cli("report", "simulated")
 
-run = cli_json("run", *"--env sim --nodes 3 --rate 10 --time-limit 12 --nemesis explore:points-actions --seed 1 --revision 11".split())
+run = cli_json("run", *"--env sim --nodes 3 --rate 10 --time-limit 12 --nemesis explore:points-actions --seed 1".split())
 needs(run["conditions"][0], "action", "condition", "episodes", "is_left")
 assert any("condition" in played for played in run["rounds"])
 

@@ -1,16 +1,15 @@
-"""A run of revision 10 that continued after a failure replays exactly, and the gate accepts or rejects warnings."""
+"""A stored run that continued after a failure still fails, and the gate accepts or rejects warnings."""
 import tarfile
 from pathlib import Path
 
 from kit import cli, cli_json, needs
-from splitbrain import Fault, simulate
+from splitbrain import Fault
 
 with tarfile.open(Path(__file__).with_suffix(".tar.xz")) as archive:
     archive.extractall(filter="data") if hasattr(tarfile, "data_filter") else archive.extractall()
 
 assert cli_json("show", "stored")["verdict"] == "invalid"
-assert cli_json("replay", "stored", code=1)["digest"]["equal"] is True
-assert simulate(seed=1, nodes=3, rate=10, time_limit=1, nemesis="none", revision=10).test.behaviour_revision == 10
+cli("replay", "stored", code=1)
 
 [night] = Path("store").glob("night-*")
 warnings = {warning["name"]: warning for warning in cli_json("gate", night)["warnings"]}

@@ -1,4 +1,4 @@
-"""A baseline that has a secret in a signature accepts its failure, and a bug report names the files to check."""
+"""The gate never prints a baseline's secret, a placeholder accepts its failure, and a bug report names the files to check."""
 import os
 from pathlib import Path
 
@@ -68,8 +68,8 @@ Path("later.json").write_text(
 assert "madeup" not in cli("campaign", "plan.toml", code=1, both=True)
 [night] = Path("store").glob("plan-2*")
 cli("gate", night, code=1)
-for baseline in ("earlier.json", "later.json"):
-    assert "madeup" not in cli("gate", night, "--baseline", baseline, both=True)
+for baseline, code in (("earlier.json", 1), ("later.json", 0)):
+    assert "madeup" not in cli("gate", night, "--baseline", baseline, code=code, both=True)
 needs(cli_json("export", night / "000-1", "--system", "kv.py", "--bug-report", "report"), "to_check")
 
 # A run that has ended without results.

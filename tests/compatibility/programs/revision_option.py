@@ -1,4 +1,4 @@
-"""`revision` as a flag, a key and an axis of campaigns, and the revision of pytest tests with and without seeds."""
+"""`revision` as a flag, a key and an axis of campaigns, and as a keyword of the marker. It never changes a run."""
 import json
 import subprocess
 import sys
@@ -24,11 +24,11 @@ import pytest
 pytestmark = pytest.mark.splitbrain(nodes=3, nemesis="explore:elections", rate=20, time_limit=2)
 
 def test_without_seeds(splitbrain_run):
-    assert splitbrain_run.test.behaviour_revision >= 5
+    assert splitbrain_run.results.digest == DIGEST
 
 @pytest.mark.splitbrain(seeds=[1])
 def test_pinned(splitbrain_run):
-    assert splitbrain_run.test.behaviour_revision == 3
+    assert splitbrain_run.results.digest == DIGEST
 
 @pytest.mark.splitbrain(seeds=[1], revision=2)
 def test_named(splitbrain_run):

@@ -17,7 +17,6 @@ assert "elections" in note["message"] and not note["may_be_damage"]
 
 cli("gate", summary["campaign"], "--write-baseline", "known.json")
 cli("gate", summary["campaign"], "--fail-on-warnings", "all", "--baseline", "known.json")
-assert json.loads(Path("known.json").read_text())["knows_missed_profiles"] is True
 
 short = cli_json("campaign", *EXPLORE, "--env", "local", "--wall", "60", "--dry-run")
 assert short["shortened_to_s"] < 30

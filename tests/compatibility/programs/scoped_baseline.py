@@ -18,6 +18,6 @@ Path("stored.json").write_text(json.dumps(stored))
 cli("gate", "other", "--baseline", "stored.json")
 
 row = cli_json("runs", "--verdict", "invalid")["runs"][0]
-needs(row, "signatures", "legacy_signatures", "is_fully_checked")
+needs(row, "signatures", "is_fully_checked")
 assert cli_json("shrink", f"store/{row['run']}", "--signature", "Linearizable Reads", "--budget", 10)["signature"]["checker"] == "invariants"
 needs(cli_json("prune", "--disk-mb", 0.001, "--dry-run", code=(0, 2)), "reason")

@@ -56,7 +56,7 @@ def pytest_configure_node(node: WorkerController) -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if item.path.parent.name == "compatibility":  # its files are frozen, so they cannot have the marker themselves
+    if item.path.parent.name == "compatibility":
         item.add_marker(pytest.mark.release)
 
 
