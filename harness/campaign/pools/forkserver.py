@@ -34,6 +34,7 @@ PRELOADED_MODULES = (
     "splitbrain.harness.workloads.register",
     "splitbrain.checkers.api",
     "splitbrain.checkers.linearizability.register.versions",
+    "splitbrain.checkers.linearizability.search.driver",
     "splitbrain.checkers.linearizability.wing_gong",
 )
 """Together these import everything that a simulated or local run needs. They start no threads, which a fork loses.

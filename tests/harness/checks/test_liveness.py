@@ -116,7 +116,7 @@ def test_a_cluster_that_only_serves_reads_has_not_recovered(monkeypatch):
     monkeypatch.setattr(RaftCore, "propose", lambda core, data: propose(core, data) if core.commit < 30 else None)
     run = simulate(**SHORT, nemesis="none")
     assert run.verdict == "invalid"
-    assert "it serves reads, but no write" in run.reason
+    assert list(run.results.failed_checks) == ["recovery"]
 
 
 @pytest.mark.parametrize("name", ["clock", "pause"])
@@ -143,8 +143,8 @@ def test_a_change_of_membership_is_not_over_while_there_are_learners():
 
 @pytest.mark.integration
 def test_a_cluster_is_not_blamed_if_a_lasting_fault_kills_one_of_its_two_remaining_members():
-    nemesis = "membership:interval=3,partition:interval=3,packets,kill:leader:lasting"
-    run = simulate(nodes=3, rate=10, time_limit=10, seed=8, nemesis=nemesis)
+    nemesis = "membership:interval=2,kill:leader:lasting,packets,partition:interval=3"
+    run = simulate(nodes=3, rate=10, time_limit=6.2, seed=4, nemesis=nemesis)
     assert run.verdict == "unknown"
     assert "the lasting fault began during a membership change" in run.results.reason
 

@@ -16,6 +16,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.definition.variation import list_unexplored
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nemesis.impact import omit_closing
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
@@ -127,7 +128,8 @@ def test_nested_varies_the_number_of_clients_unless_the_user_gave_it():
 def test_nested_holds_a_node_for_seconds_after_the_restart_of_another():
     run = simulate(seed=1, nemesis="explore:nested", time_limit=40, rate=10, concurrency=3, nodes=3)
     run.assert_valid()
-    holds, crashes = run.results.faults[::2], run.results.faults[1::2]
+    faults = [row for row in omit_closing(run.results.faults) if row.fault not in ("packets", "clock")]
+    holds, crashes = faults[::2], faults[1::2]
     margins = [hold.end - crash.end for hold, crash in zip(holds, crashes, strict=True)]
     assert min(margins) < 1 < 3 < max(margins)
 

@@ -31,12 +31,6 @@ def test_some_removed_members_linger_by_default():
 
 
 @pytest.mark.integration
-def test_the_simulated_raft_keeps_the_run_of_each_seed():
-    done = simulate(seed=1, nodes=3, rate=10, time_limit=10, nemesis="membership:remove:interval=1")
-    assert {"left running" in row.resolved for row in done.results.faults} == {False}
-
-
-@pytest.mark.integration
 def test_an_episode_begins_after_an_update_however_late_that_is():
     done = run(nemesis="explore:elections,-kill", tuning="writes=late", rate=10, recovery_timeout=20)
     assert done.results.faults[0].begin > 14

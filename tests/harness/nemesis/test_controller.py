@@ -389,6 +389,8 @@ def test_every_fault_of_the_simulator_is_applied_proved_and_undone(world, name, 
     leader = {"shape": "leader"} if name == "partition" else {"target": "leader"}
     sizes = {"offset": 2000.0, "step": 10_000.0}
     size = {kind: sizes[kind]} if kind in sizes else {}
+    if name == "membership":
+        size = {"linger": 0}  # a member that is left running outlasts this test
 
     async def work():
         client = Raft().open_client(it.environment, "n1", 1.0)

@@ -181,13 +181,12 @@ def test_the_converged_reads_of_a_slow_node_end_at_the_recovery_timeout(run_stor
 
 
 @pytest.mark.integration
-def test_a_node_that_need_not_serve_but_refuses_its_old_keys_is_unconfirmed(run_store):
+def test_a_replica_beside_a_witness_must_read_its_old_keys(run_store):
     run = run_store(roles="witness", ailment="unreadable-keys")
     assert_struck(run, "unreadable-keys")
-    run.assert_valid()
-    [gap] = run.results.audit.unconfirmed
-    assert "n2" in gap
-    assert "because of unreadable-keys" in gap
+    assert_failed(run, "recovery")
+    assert_error_quoted(run, "unreadable-keys")
+    assert "n2" in run.results.checks["recovery"].reason
 
 
 @pytest.mark.integration
@@ -225,8 +224,8 @@ def test_a_lock_counts_as_read_through_a_node_that_says_that_it_is_held(run_stor
         own = [event for event in run.events[healed + 1 :] if find_node(run, event) == node]
         changed = {event.key for event in own if event.type == "ok"}
         refused = {event.key for event in own if event.error == "refused"}
-        assert refused
-        assert run.results.audit.keys_by_node[node] == len(changed | refused)
+        assert refused - changed
+        assert run.results.audit.keys_by_node[node] == run.results.audit.keys
     assert not run.results.audit.unconfirmed
 
 

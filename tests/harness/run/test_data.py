@@ -71,7 +71,8 @@ def test_a_correct_store_passes_with_deletes(run_store, workload):
     ],
 )
 def test_each_kind_of_damage_has_its_signature(run_store, workload, bug, rule):
-    assert find_rule(run_store(workload, bug)) == rule
+    # Few values are large, and few keys are deleted.
+    assert find_rule(run_store(workload, bug, scenario=["wait 5s", *RESTART[1:]])) == rule
 
 
 @pytest.mark.integration

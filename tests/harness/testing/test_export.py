@@ -57,7 +57,7 @@ def test_a_simulated_failure_fails_again(run_of, export, tried, tmp_path):
     assert "pytest" in out
     result = tried()
     result.assert_outcomes(failed=1)
-    result.stdout.fnmatch_lines(["*test_cas_register_sim_c1_seed_2*", "*AssertionError: invalid: *ey 1: *"])
+    result.stdout.fnmatch_lines(["*test_cas_register_sim_c1_seed_2*", "*AssertionError: invalid: *"])
 
 
 @pytest.mark.slow

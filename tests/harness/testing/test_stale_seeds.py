@@ -109,7 +109,7 @@ def test_the_summary_lists_just_the_tests_with_stale_seeds(pytester, session, pr
         "@settings(max_examples=1, deadline=None, database=None)\n@given(strategies.integers(1, 9))",
         f"def test_search(seed):\n    simulate(seed=seed, **{CALM!r})",
     )
-    result = session("-W", "error", "-n", processes)
+    result = session("-W", "error", f"--numprocesses={processes}")
     result.assert_outcomes(passed=9)
     assert set(read_stale_list(result)) == {"test_absent", "test_earlier", "test_call_absent", "test_call_earlier"}
 

@@ -8,9 +8,8 @@ from random import Random
 import ailing_server
 import ailing_store
 
-LOST_KEY = 57
-"""Above the keys of the first probes, and so in the middle of a preload of 80."""
-LAST_KEY = 70
+KEYS_BEFORE_DEFECT = 40
+"""More keys than the survey updates, and so the middle of a preload of 80."""
 CONVERGENCE_S = 20
 _ELSEWHERE = -1
 
@@ -38,13 +37,25 @@ class _Client(ailing_store.Client):
         return self._store.handle(self._node, super().call, *request)
 
 
-class LosesKey(Store):
-    """The first update of `LOST_KEY` is acknowledged, but stored under another key."""
+class _CountsKeys(Store):
+    def __init__(self, **keywords):
+        super().__init__(**keywords)
+        self._updated = set()
+
+    def count_updated_keys(self, method, arguments):
+        """Return how many keys have had an update, including this request."""
+        if ailing_server.is_update(method, arguments):
+            self._updated.update(ailing_server.list_keys(method, arguments))
+        return len(self._updated)
+
+
+class LosesKey(_CountsKeys):
+    """The first update of one key is acknowledged, but stored under another key."""
 
     has_struck = False
 
     def handle(self, node, send, method, *arguments):
-        if self.has_struck or LOST_KEY not in ailing_server.list_keys(method, arguments):
+        if self.has_struck or self.count_updated_keys(method, arguments) <= KEYS_BEFORE_DEFECT:
             return send(method, *arguments)
         self.has_struck = True
         if method == "transact":
@@ -52,11 +63,11 @@ class LosesKey(Store):
         return send(method, _ELSEWHERE, *arguments[1:])
 
 
-class Full(Store):
-    def handle(self, node, send, method, key, *arguments):
-        if method == "write" and key > LAST_KEY:
+class Full(_CountsKeys):
+    def handle(self, node, send, method, *arguments):
+        if method == "write" and self.count_updated_keys(method, arguments) > KEYS_BEFORE_DEFECT:
             raise ailing_server.RefusedError("the quota is used up")
-        return send(method, key, *arguments)
+        return send(method, *arguments)
 
 
 class ScattersItsHeap(Store):

@@ -47,15 +47,17 @@ class CarelessClient(Client):
 
 
 class UnluckyClient(Client):
-    """Deletes only what it has written and read with its last two requests, as a probe does."""
+    """For three seconds, deletes only what it has written and read with its last two requests, as a probe does."""
 
     requests = ()
+    began_s = None
 
     def ask(self, *request):
         name, key = request[:2]
         is_probe = self.requests[-2:] == (("write", key), ("read", key))
         self.requests += ((name, key),)
-        if name == "erase" and not is_probe:
+        UnluckyClient.began_s = UnluckyClient.began_s or time.monotonic()
+        if name == "erase" and not is_probe and time.monotonic() < UnluckyClient.began_s + 3:
             raise Definite("bad luck")
         return super().ask(*request)
 

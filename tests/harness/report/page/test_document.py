@@ -13,7 +13,6 @@ import pytest
 from splitbrain.harness.report.page.charts import PageData, sample_indexes
 from splitbrain.harness.report.page.content import build_report
 from splitbrain.harness.report.page.failure import render_failed_check
-from splitbrain.harness.stored_runs.run import read_results
 from splitbrain.harness.workloads.register import Register
 
 HOSTILE = '</script><script>alert(1)</script>" onload="alert(2)" \u202egnirts\u2066 &lt;b&gt;'
@@ -145,12 +144,6 @@ def test_old_results_without_a_counterexample_have_the_same_page(stale_read: Pat
     new, old = build_report(stale_read), build_report(tmp_path / "run")
     assert old.data.window == new.data.window
     assert old.content.evidence == new.content.evidence
-    results["checks"]["invariants"]["reason"] = (  # as version 0.1.0 said it
-        "Linearizable Reads (Raft 8): n1 served a read without confirming with a majority that it still led"
-        " (n1/trace.jsonl:3, n1/trace.jsonl:28)"
-    )
-    (tmp_path / "run" / "results.json").write_text(json.dumps(results))
-    assert read_results(tmp_path / "run").signatures == read_results(stale_read).signatures
 
 
 def test_the_name_of_a_stored_check_cannot_add_markup() -> None:

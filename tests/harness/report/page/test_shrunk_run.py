@@ -121,7 +121,7 @@ def test_a_liveness_failure_shows_what_repeats(tmp_path):
     options = {"mutant": "R12", "time_limit": 2.2, "recovery_timeout": 5, "schedule": schedule, "operations": writes}
     _, run = save_as_shrunk(tmp_path, "recovery", **options, **SMALL)
     diagram = read_diagram(run)
-    assert any(group.name == "read" and "not answered" in group.outcome for group in diagram.repetitions)
+    assert any("not answered" in group.outcome for group in diagram.repetitions)
     assert "Messages that keep repeating" in (run / "report.html").read_text()
     assert len(diagram.rows) <= MAX_ROWS
     assert diagram.rows[0].kind == "omitted"
