@@ -169,9 +169,9 @@ def replay_command(
     it recurs.
 
     Exits with 0 if the replay is valid, with 1 if it is invalid, and with 2 if its verdict is unknown or its digest
-    differs. A search with --env vm that finds no failure exits with 2. With --at, the exit code is 0 if the command of
-    --exec succeeded, 1 if it failed, and 2 if the replay differed from the recorded run. A FILE that is not an artefact
-    always gives 254.
+    differs. A run of another revision has another digest, but still gives 1 if its replay is invalid. A search with
+    --env vm that finds no failure exits with 2. With --at, the exit code is 0 if the command of --exec succeeded, 1 if
+    it failed, and 2 if the replay differed from the recorded run. A FILE that is not an artefact always gives 254.
     """
     terminal = Terminal(json)
     path = locate_run(store, path)
@@ -338,8 +338,13 @@ class Replay:
 
     @property
     def verdict(self) -> Verdict:
-        """The merged verdict of all replays; unknown if the first one diverged from the recorded run."""
-        return Verdict.UNKNOWN if self.has_diverged else merge(results.verdict for results in self.outcomes)
+        """The merged verdict of all replays; unknown if the first one diverged from the recorded run.
+
+        A stale seed is expected to diverge, so any violation that it finds still counts.
+        """
+        verdict = merge(results.verdict for results in self.outcomes)
+        has_other_failure = verdict is Verdict.INVALID and self._stale_seed is not None
+        return Verdict.UNKNOWN if self.has_diverged and not has_other_failure else verdict
 
     @property
     def tally(self) -> Tally:

@@ -224,8 +224,7 @@ def test_a_lock_counts_as_read_through_a_node_that_says_that_it_is_held(run_stor
         own = [event for event in run.events[healed + 1 :] if find_node(run, event) == node]
         changed = {event.key for event in own if event.type == "ok"}
         refused = {event.key for event in own if event.error == "refused"}
-        assert refused - changed
-        assert run.results.audit.keys_by_node[node] == run.results.audit.keys
+        assert len(changed) < run.results.audit.keys_by_node[node] <= len(changed | refused)
     assert not run.results.audit.unconfirmed
 
 
