@@ -44,7 +44,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     # Our tests that need a failing seed assert the failure, so a stale seed cannot make them pass.
-    report.splitbrain_stale_seed = None
+    report.splitbrain_stale_seeds = []
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -274,8 +274,8 @@ class GateRunner:
         file = shell(str(path))
         command = f"splitbrain gate {shell(str(campaign.path))} --baseline {file} --write-baseline {file}"
         return [
-            f"new failures resemble entries that another version has written to {path}. To rewrite the file "
-            f"with all failures of this campaign, and keep your notes, run `{command}`. Then review the file, and "
+            f"new failures resemble entries of {path} that lack a scope, or that another version wrote. To rewrite the "
+            f"file with all failures of this campaign, and keep your notes, run `{command}`. Then review the file, and "
             "delete the entries of bugs that are really new"
         ]
 
@@ -295,10 +295,11 @@ class GateRunner:
 
         if (path := self._options.write_baseline) is not None:
             accepted = write_baseline(path, rows, self.accepted)
+            earlier = set(map(str, (*self.accepted.failures, *self.accepted.warnings)))
             for entry in (*accepted.failures, *accepted.warnings):
-                if entry not in (*self.accepted.failures, *self.accepted.warnings):
+                if str(entry) not in earlier:
                     self._terminal.say(f"now accepted: {entry}")
-            failures = len(accepted.failures)
+            failures = sum(entry.scope is not None for entry in accepted.failures)
             warnings = len(accepted.warnings)
             kinds = f"{failures} {pluralize('kind', failures)} of failure"
             if warnings:

@@ -117,7 +117,8 @@ _BisectFlag = Annotated[
         "--bisect",
         group=Group.COMMON,
         help="Use the exit codes of `git bisect run`: 1 (bad) if a replay fails the same check as the recorded "
-        "run, 0 (good) if all replays are valid, and otherwise 125 (skip).",
+        "run, 0 (good) if all replays are valid, and otherwise 125 (skip). A seed from another revision that "
+        "no longer gives its run is never good.",
     ),
 ]
 _HostsFlag = Annotated[
@@ -337,14 +338,20 @@ class Replay:
         return self._has_comparable_digest or not has_recurred
 
     @property
+    def has_lost_seed(self) -> bool:
+        """Whether the seed is stale, and has given neither the recorded run nor its failure."""
+        return self._stale_seed is not None and self.has_diverged
+
+    @property
     def verdict(self) -> Verdict:
         """The merged verdict of all replays; unknown if the first one diverged from the recorded run.
 
         A stale seed is expected to diverge, so any violation that it finds still counts.
         """
         verdict = merge(results.verdict for results in self.outcomes)
-        has_other_failure = verdict is Verdict.INVALID and self._stale_seed is not None
-        return Verdict.UNKNOWN if self.has_diverged and not has_other_failure else verdict
+        if verdict is Verdict.INVALID and self.has_lost_seed:
+            return verdict
+        return Verdict.UNKNOWN if self.has_diverged else verdict
 
     @property
     def tally(self) -> Tally:
@@ -534,5 +541,8 @@ def _run_for_bisect(replay: Replay, times: int) -> int:
         replay.terminal.crash(error)
         return CANNOT_TELL
     code = bisect_code(replay.artefact.failure, replay.outcomes)
+    if code == GOOD and replay.has_lost_seed:
+        replay.terminal.say("this replay cannot clear a commit; find a failing seed again, and bisect with that run")
+        code = CANNOT_TELL
     replay.terminal.lines([f"{code}: {replay.tally}{replay.format_other_failures()}"])
     return code

@@ -17,6 +17,7 @@ from splitbrain.harness.safety.untrusted import WORD, Count, Timestamp
 from splitbrain.harness.stored_runs.jobs import Cell, Turn
 from splitbrain.harness.stored_runs.legacy import is_legacy_record, upgrade_cell, upgrade_text
 from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.stored_runs.run import state_revision
 from splitbrain.harness.version import VERSION
 
 NameOrNone = Annotated[str, msgspec.Meta(pattern=rf"\A\Z|{WORD}")]
@@ -70,6 +71,8 @@ def load_row(run: Path) -> Row:
     path = run / "row.json"
     content = untrusted.read(path)
     row = msgspec.structs.replace(untrusted.decode(path, content, Row), run=f"{run.parent.name}/{run.name}")
+    if row.version != VERSION:
+        row = msgspec.structs.replace(row, command=state_revision(row.command, run))
     if not is_legacy_record(content):
         return row
     return msgspec.structs.replace(row, cell=upgrade_cell(row.cell), command=upgrade_text(row.command))

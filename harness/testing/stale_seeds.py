@@ -7,7 +7,6 @@ the output of a test that passes, so the plugin collects one line for each test.
 from __future__ import annotations
 
 import shlex
-from collections import deque
 from collections.abc import Sequence
 
 from splitbrain.harness.definition.options import to_arguments
@@ -18,13 +17,13 @@ from splitbrain.harness.safety.hiding import find_given_secrets
 EXPLANATION = (
     f"These tests pin seeds without revision={CURRENT}, so they can pass although their bugs are still there.",
     f"Find a failing seed again on a build that has the bug, and pin that seed with revision={CURRENT}.",
-    f"If the seeds were not chosen for a bug, just set revision={CURRENT}.",
+    f"If a seed still shows its bug, or was not chosen for a bug, just set revision={CURRENT}.",
 )
 
 _SEEDS_TO_TRY = "1..100"
 
-latest_call: deque[Test] = deque(maxlen=1)
-"""The test of the latest call of `simulate` that had a stale seed, until the pytest plugin takes it."""
+calls: dict[tuple[str, int], Test] = {}
+"""The file and line of each call of `simulate` with a stale seed, and its test, until the pytest plugin takes them."""
 
 
 def format_pytest_search(test_id: str, options: Sequence[str]) -> str:

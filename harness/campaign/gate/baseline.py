@@ -132,7 +132,7 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         signature = find_given_secrets().hide(str(self.signature))  # the file may have a secret itself
-        return f"{signature} in {self.scope}" if self.scope else signature
+        return f"{signature} in {self.scope}" if self.scope else f"{signature}, in no scope and so in no run"
 
 
 class Succession(NamedTuple):
@@ -268,8 +268,8 @@ def read_baseline(path: Path) -> Baseline:
 def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_BASELINE) -> Baseline:
     """Write and return a baseline that accepts the failures and warnings of `rows`, and the entries of `previous`.
 
-    A new entry gets the notes of the old entries that its failure resembles. Raises `UsageError` if the file is not
-    writable.
+    A new entry gets the notes of the old entries that its failure resembles, marked as copies unless the signature is
+    the same. Raises `UsageError` if the file is not writable.
     """
     rows = list(rows)
     baseline = Baseline(SCHEMA, _accept_failures(rows, previous), warnings=_accept_warnings(rows, previous))
@@ -289,10 +289,13 @@ def _accept_failures(rows: Sequence[Row], previous: Baseline) -> list[AcceptedFa
     replaced = set()
     for row, failure, entry in previous.find_successions(rows):
         inherited = notes[failure, Scope.from_cell(row.cell)]
-        if entry.note and entry.note not in inherited:
-            inherited.append(entry.note)
+        is_same = entry.names(failure) or entry.reveals_secret_of(failure)
+        # A mere resemblance must not make a new bug look as if someone had seen it.
+        note = entry.note if is_same else f"{entry.note} (copied from a similar entry)"
+        if entry.note and note not in inherited:
+            inherited.append(note)
         # Any other entry stays, since it may be for a rare failure that these runs did not have.
-        if entry.scope is None or entry.reveals_secret_of(failure):
+        if is_same:
             replaced.add(entry)
 
     added = {AcceptedFailure(failure, "; ".join(texts), scope) for (failure, scope), texts in notes.items()}

@@ -137,6 +137,7 @@ def evaluate_gate(
     partial = [row for row in known if not row.is_fully_checked]
     # A run with known failures counts as a trial only if no new failure can be hidden behind the known ones.
     trials = len(conclusive) - len(partial)
+    trials = max(trials - _count_copies(conclusive), new_failures)
     warnings = group_warnings(counted, baseline.accepts_warning)
     unused = baseline.find_unused(counted)
     bound = upper_bound(new_failures, trials, gate.confidence)
@@ -223,6 +224,13 @@ def _check_runs(finished_runs: int, planned: PlannedRuns | None) -> list[Finding
     else:
         return [Finding("runs", Verdict.VALID, progress)]
     return [Finding("runs", Verdict.UNKNOWN, reason)]
+
+
+def _count_copies(rows: Sequence[Row]) -> int:
+    """Return how many runs repeat another run, from which they differ only in the axis `revision`."""
+    planned = {(row.cell, row.seed) for row in rows}
+    distinct = {(msgspec.structs.replace(cell, revision=msgspec.UNSET), seed) for cell, seed in planned}
+    return len(planned) - len(distinct)
 
 
 def _count_versions(rows: Sequence[Row]) -> dict[str, dict[str, int]]:

@@ -94,6 +94,7 @@ from splitbrain.harness.stored_runs.run import (
     read_isolation_level,
     read_results,
     read_test,
+    state_revision,
 )
 from splitbrain.harness.stored_runs.samples import StatusSample, read_samples
 from splitbrain.harness.stored_runs.secrets import read_secrets
@@ -409,7 +410,7 @@ def _suggest_commands(directory: Path, results: SavedResults | None, test: Saved
     """Return the (purpose, command) pairs that apply to the run: replay, run again and check again."""
     commands = [("check again", f"splitbrain check {shell(str(directory))}")]
     if results and results.command and not (test.operations and results.verdict is Verdict.INVALID):
-        commands.insert(0, ("run again", results.command))
+        commands.insert(0, ("run again", state_revision(results.command, directory)))
     if (directory / "artefact.json").exists():
         commands.insert(0, ("replay", replay_command(str(directory), test)))
     if results and results.verdict is Verdict.INVALID and (directory / "artefact.json").exists():

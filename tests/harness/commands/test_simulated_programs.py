@@ -31,6 +31,7 @@ from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import ROOT
 from support.processes.waiting import eventually
+from support.toys import two_bug_store
 
 pytestmark = pytest.mark.skipif(support.why_unavailable() is not None, reason="programs cannot be simulated here")
 
@@ -147,7 +148,7 @@ def test_a_refused_attempt_does_not_show_that_a_fault_is_needed(splitbrain, fail
     original = to_original(read_failure(copy_run(failed, is_repeatable=False)), QUEUE)
     failure = try_candidate(original.target, original.repeats[-1])
     faults = [FaultWindow(name, 0, MS, {"target": "one"}) for name in ("compact", "kill")]
-    options = {**FORGETFUL, "system": write_adapter(start="node.run('true')"), "time_limit": 0.1}
+    options = {**FORGETFUL, "system": write_adapter(start="node.run('true')"), "time_limit": 0.1, "tuning": None}
     with WorkerPool(1, has_programs=True) as pool:
         search = ProgramSearch(original, pool, 600, lambda search: None)
         search.best = replace(failure, test=define_case(seed=1, schedule=faults, **options))
@@ -253,7 +254,7 @@ def test_a_campaign_shrinks_a_new_failure_and_its_runs_can_be_deleted(splitbrain
 def test_a_scenario_waits_for_a_log_line_and_a_run_fails_fast():
     steps = ["start kill on n1", "stop kill", "wait up to 2s for n1 to log /recovered/"]
     simulate(seed=1, system=REGISTER, nodes=3, rate=10, time_limit=0.1, scenario=steps).assert_valid()
-    run = simulate(seed=1, nemesis="kill", interval=1, time_limit=60, fail_fast=True, **FORGETFUL)
+    run = simulate(seed=1, system=two_bug_store.__file__, nodes=1, nemesis="none", time_limit=60, fail_fast=True)
     assert (run.verdict, run.results.ended_early < 10) == ("invalid", True)
 
 

@@ -56,8 +56,13 @@ def test_runs_do_not_avoid_a_point_for_a_failure_that_needs_no_fault(tmp_path):
         return json.loads(run_command(tmp_path, "run", "--system", two_bug_store.__file__, *options.split()).stdout)
 
     explore("load", 1)
-    for seed in (2, 3):
+    # On a busy machine, a run may fail before it hits a point. One more run must follow the first that blames a point.
+    has_blamed_point = False
+    for seed in range(2, 12):
         assert not any(topic.startswith("avoided") for topic in explore("points-service", seed)["warnings"])
-    (sweep,) = read_sweeps(tmp_path / "store").values()
+        (sweep,) = read_sweeps(tmp_path / "store").values()
+        if has_blamed_point:
+            break
+        has_blamed_point = bool(sweep.failures)
     assert {failure.rules for failure in sweep.failures} == {("linearizable: unexpected value",)}
     assert list_avoided(sweep) == []

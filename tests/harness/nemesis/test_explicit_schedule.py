@@ -179,9 +179,13 @@ def test_a_schedule_is_kept_with_the_definition():
 
 @pytest.mark.slow
 def test_faults_that_first_came_after_the_time_limit_are_repeated_too(simulated):
-    runs = ((seed, simulated(definition("all", seed=seed))[1]) for seed in range(20))
-    seed, events = next((seed, events) for seed, events in runs if schedule_from_history(events)[0].overtime_ns > S)
-    assert simulated(with_schedule(definition(seed=seed), schedule_from_history(events)))[1] == events
+    for seed in range(20):
+        results, events = simulated(definition("all", seed=seed))
+        schedule = schedule_from_history(events, origin_ns=results.began_ns)
+        if schedule[0].overtime_ns > S:
+            break
+    assert schedule[0].overtime_ns > S
+    assert simulated(with_schedule(definition(seed=seed), schedule))[1] == events
 
 
 def test_late_faults_prolong_a_run_only_as_far_as_random_ones_would():

@@ -67,15 +67,10 @@ def test_a_sound_cluster_under_every_fault_is_valid(run_test, seed):
 
 @pytest.mark.slow
 def test_a_leader_that_reads_from_its_own_state_is_found(run_test):
-    verdicts = []
-    for seed in range(12):
-        results, _ = run_test(definition(seed, mutant="Q1", nemesis="partition", nodes=5))
-        verdicts.append(results.verdict)
-        if results.verdict == Verdict.INVALID:
-            assert "shortest failing window" in results.checks["linearizable"].detail
-            assert "--mutant Q1" in results.command
-            break
-    assert Verdict.INVALID in verdicts
+    runs = (run_test(definition(seed, mutant="Q1", nemesis="partition", nodes=5))[0] for seed in range(12))
+    results = next(results for results in runs if "linearizable" in results.failed_checks)
+    assert results.checks["linearizable"].violation.window
+    assert "--mutant Q1" in results.command
 
 
 def test_a_run_directory_holds_all_that_is_needed_to_judge_it_again(run_test):

@@ -30,7 +30,8 @@ FROZEN = {
 """A server that refuses updates after a restart. Its history is linearizable, so only the audit can tell."""
 
 CALM = {"nodes": 1, "nemesis": "none", "time_limit": 0.2, "rate": 20}
-RARE_BUG = {"nodes": 3, "mutant": "C1", "nemesis": "partition:leader", "interval": 1, "time_limit": 3, "rate": 100}
+RARE_BUG = {"nodes": 3, "mutant": "R3", "nemesis": "partition,kill", "interval": 0.7, "time_limit": 2, "rate": 50}
+"""A bug that most seeds find, but not all."""
 
 
 def mark(name, options):
@@ -114,6 +115,13 @@ def test_the_summary_lists_just_the_tests_with_stale_seeds(pytester, session, pr
     assert set(read_stale_list(result)) == {"test_absent", "test_earlier", "test_call_absent", "test_call_earlier"}
 
 
+def test_a_call_that_several_tests_may_share_is_listed_by_its_line(pytester, session):
+    write_tests(pytester, f"RUN = simulate(seed=1, **{CALM!r})", "def test_it():\n    RUN.assert_valid()")
+    result = session()
+    assert not read_stale_list(result)
+    assert "\ntest_store.py:3: " in result.stdout.str()
+
+
 @pytest.mark.slow
 def test_the_listed_commands_find_a_failing_seed_again(pytester, session):
     lost_seed = next(seed for seed in range(1, 30) if simulate(seed=seed, **RARE_BUG).verdict == "valid")
@@ -158,6 +166,19 @@ def test_a_replay_that_loses_its_failure_is_unknown_and_names_the_revision(stale
     assert done.returncode == 2
     assert f"revision {CURRENT - 1}" in done.stdout.splitlines()[-1]
     assert json.loads((tmp_path / "store" / "latest" / "test.json").read_text())["revision"] == CURRENT
+
+
+@pytest.mark.slow
+def test_a_lost_seed_clears_no_commit(stale_artefact, tmp_path):
+    assert run_forked("replay", stale_artefact, "--bisect", cwd=tmp_path).returncode == 125
+
+
+def test_the_command_that_repeats_a_stale_run_names_its_revision(tmp_path):
+    run_forked("run", "--env", "sim", "--seed", 1, *to_flags(CALM), "--directory", "run", cwd=tmp_path)
+    stored = tmp_path / "run" / "test.json"
+    stored.write_text(json.dumps(json.loads(stored.read_text()) | {"revision": CURRENT - 1}))
+    command = json.loads(run_forked("show", "run", "--json", cwd=tmp_path).stdout)["command"]
+    assert f"revision {CURRENT - 1}" in run_forked(*shlex.split(command)[1:], cwd=tmp_path).stderr
 
 
 @pytest.mark.slow

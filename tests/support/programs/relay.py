@@ -4,6 +4,7 @@ import json
 from urllib.request import urlopen
 
 from splitbrain import NodeStatus, System
+from splitbrain.harness.workloads import register
 
 SERVER = """
 import json, socket, sys, threading, time
@@ -58,6 +59,12 @@ class Relay(System):
 
     def client(self, node, nodes):
         return Client(node)
+
+
+class Unaudited(register.Register):
+    """With an audit, this store would fail on many more keys than a test has chosen."""
+
+    is_auditable = False
 
 
 class Client:

@@ -139,6 +139,12 @@ def test_a_run_with_known_failures_is_evidence_only_if_it_was_fully_checked(fail
     assert "not fully checked" in notice
 
 
+def test_runs_that_differ_only_in_their_revision_are_one_trial(rows):
+    run = rows()
+    copies = [msgspec.structs.replace(run, cell=msgspec.structs.replace(run.cell, revision=each)) for each in (1, 2)]
+    assert evaluate_gate(copies, Gate()).bound == evaluate_gate([run], Gate()).bound
+
+
 def test_an_entry_is_unused_only_if_its_scope_was_tested(rows, failed, accept):
     known = accept(failed(STALE), failed(LOST, workload="set"))
     assert evaluate_gate([rows()], Gate(), known).gone == [STALE]
@@ -160,13 +166,18 @@ def test_an_unused_entry_fails_nothing(rows, old_baseline):
 def test_a_rewrite_moves_each_note_to_the_failures_that_resemble_its_entry(failed, accept, old_baseline):
     old = old_baseline((STALE, "#1", None), (UNEXPLAINED, "#2", None), (FATAL, "#3", None))
     rewritten = accept(failed(STALE), failed(LOST), before=old)
-    assert list_entries(rewritten) == {(STALE, "#1; #2", SCOPE), (LOST, "#2", SCOPE), (FATAL, "#3", None)}
+    notes = {(entry.signature, entry.scope): entry.note for entry in rewritten.failures}
+    assert notes.keys() == {(STALE, SCOPE), (LOST, SCOPE), (UNEXPLAINED, None), (FATAL, None)}
+    assert (notes[UNEXPLAINED, None], notes[FATAL, None]) == ("#2", "#3")
+    assert "#2" in notes[LOST, SCOPE] != "#2", "a note that was only guessed must say so"
+    assert notes[STALE, SCOPE] == f"#1; {notes[LOST, SCOPE]}"
     assert (FATAL, "#3", SCOPE) in list_entries(accept(failed(FATAL), before=rewritten))
 
 
 def test_a_rewrite_keeps_an_old_entry_that_has_a_scope(failed, accept, old_baseline):
     rewritten = accept(failed(LOST), before=old_baseline((STALE, "#1", SCOPE)))
-    assert list_entries(rewritten) == {(STALE, "#1", SCOPE), (LOST, "#1", SCOPE)}
+    assert (STALE, "#1", SCOPE) in list_entries(rewritten)
+    assert ["#1" in entry.note for entry in rewritten.failures] == [True, True]
 
 
 def test_no_failure_resembles_an_entry_that_is_current_or_used_or_for_something_else(failed, accept, old_baseline):
@@ -243,7 +254,7 @@ def test_the_gate_fails_with_an_old_baseline_and_prints_the_command_that_rewrite
     words = shlex.split(command)
     splitbrain(*words)
     rewritten = baseline.read_baseline(Path("my old.json"))
-    assert {(each.signature.rule, each.note) for each in rewritten.failures} == {(rule, "stale reads") for rule in new}
+    assert {each.signature.rule for each in rewritten.failures if each.scope and "stale reads" in each.note} == set(new)
     code, out, _ = splitbrain(*words[:2], "--baseline", "my old.json", "--json")
     assert (code, summary(out)["notices"]) == (0, [])
 
@@ -264,7 +275,7 @@ def test_a_legacy_entry_accepts_only_its_signature_and_passes_its_note_on_once(f
     assert [each.failure for each in old.find_successions([row])] == [UNEXPLAINED]
 
     rewritten = accept(row, before=old)
-    assert list_entries(rewritten) == {(STALE, "#7", SCOPE), (UNEXPLAINED, "#7", SCOPE)}
+    assert {entry.signature for entry in rewritten.failures if "#7" in entry.note} == {STALE, UNEXPLAINED}
     assert not rewritten.find_successions([failed(STALE, Signature(STALE.checker, "another rule"))])
 
 

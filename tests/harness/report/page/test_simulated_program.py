@@ -40,6 +40,7 @@ def failure(tmp_path_factory):
     test = define_case(
         env="sim",
         system=str(SUPPORT / "programs" / "relay.py"),
+        workload=str(SUPPORT / "programs" / "relay.py"),
         nodes=2,
         concurrency=2,
         seed=1,
