@@ -305,8 +305,7 @@ def campaign_command(
         executor = _create_executor(engine, scheduler, loaded_plan, terminal)
         _prune_store(campaign.store, loaded_plan, terminal, campaign)
     else:
-        loaded_plan = _load_plan(plan, options)
-        _comment_on_revisions(loaded_plan, terminal)
+        loaded_plan = _load_plan(plan, options, terminal)
         if dry_run:
             _print_dry_run(loaded_plan, store, shard_spec, may_shorten, terminal)
             return
@@ -384,19 +383,17 @@ def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignD
         terminal.best_effort(f"pruning {store}", step)
 
 
-def _load_plan(path: Path | None, options: dict[str, Any]) -> Plan:
+def _load_plan(path: Path | None, options: dict[str, Any], terminal: Terminal) -> Plan:
+    """Load a new plan, and say if its seeds are stale, or if it varies the revision, which selects nothing."""
     from splitbrain.harness.campaign.plan.load import load_plan
 
-    return load_plan(path, options)
-
-
-def _comment_on_revisions(plan: Plan, terminal: Terminal) -> None:
-    """Say if the plan's seeds are stale, or if it varies the revision, which selects nothing."""
+    plan = load_plan(path, options)
     for revision in plan.axes.revision:
         if isinstance(revision, int) and (notice := describe_stale_seed(revision)):
             terminal.say(notice)
     if len(plan.axes.revision) > 1:
         terminal.say("all values of `revision` give the same runs, so remove that axis")
+    return plan
 
 
 def _create_campaign(store: Path, plan: Plan, shard_spec: tuple[int, int], terminal: Terminal) -> CampaignDirectory:

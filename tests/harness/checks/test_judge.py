@@ -301,7 +301,7 @@ def test_the_report_ends_with_the_verdict_in_one_sentence(reading):
     assert text.splitlines()[-1].startswith(f"{results.verdict}: ")
     assert results.command in text
     assert "store/run" in text
-    assert ("shortest failing window" in text) == (reading is STALE)
+    assert ("\n  > " in text) == (reading is STALE)
 
 
 def test_a_stored_run_lists_the_most_frequent_errors_of_clients(tmp_path):

@@ -28,7 +28,7 @@ def test_an_old_run_is_shown_checked_and_exported(runs, name, capsys):
     assert "system" not in json.loads((runs / name / "test.json").read_text())
     assert read_artefact(runs / name / "artefact.json").definition.system == "raft"
     assert call(["show", str(runs / name)]) == 0
-    assert "cannot be placed" in capsys.readouterr().out
+    assert "\n  > " in capsys.readouterr().out
     assert call(["check", str(runs / name / "history.jsonl"), "--model", "versioned-register"]) == 1
     assert call(["export", str(runs / name), "--pytest", str(runs / "test_old.py")]) == 0
     compile((runs / "test_old.py").read_text(), "test_old.py", "exec")

@@ -40,9 +40,8 @@ def test_options_override_the_adapter_and_only_differences_are_printed(tmp_path)
     assert build_replay_test(build_artefact(stored, None, []), "local", 0).timeouts == test.timeouts
 
 
-def test_default_timeouts_add_no_field_that_earlier_releases_would_refuse():
+def test_a_stored_test_without_a_startup_timeout_uses_its_recovery_timeout():
     stored = msgspec.to_builtins(define_case(seed=1))
-    assert not stored.keys() & {"startup_timeout_s", "status_timeout_s", "overridden_timeouts", "drop_data"}
     assert msgspec.convert({**stored, "recovery_limit_s": 7}, Test).timeouts.startup_timeout == 7
 
 

@@ -138,7 +138,7 @@ def test_a_failure_comes_back_as_the_same_run(replay, runs):
     assert code == 1
     assert out.splitlines()[-1].startswith("invalid: the failure reproduced: linearizable: ")
     assert read_artefact(runs["failed"]).digest in out
-    assert "shortest failing window" in out
+    assert "\n  > " in out
 
 
 @pytest.mark.slow

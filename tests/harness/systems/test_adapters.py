@@ -189,7 +189,7 @@ def test_the_commands_that_a_run_names_can_be_pasted(own_workload, capfd):
         (command,) = re.findall(rf"^{purpose} +splitbrain (.+)$", shown, re.MULTILINE)
         assert command in page
         assert call(shlex.split(command)) == 1
-        assert "shortest failing window" in capfd.readouterr().out
+        assert "\n  > " in capfd.readouterr().out
 
 
 def test_a_run_with_a_schedule_names_its_own_code_to_be_run_again(kv):

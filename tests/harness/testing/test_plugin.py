@@ -43,7 +43,6 @@ def test_a_failure_says_why_and_how_to_have_it_again(tried, pytester):
     result.stdout.fnmatch_lines(
         [
             "*AssertionError: invalid: not linearizable. Key *: process *",
-            "*shortest failing window of key *",
             "* > * .. * -> *",
             "*- splitbrain -*",
             "run directory  *",

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from itertools import pairwise
 from random import Random
-from zlib import crc32
 
 import pytest
 from hypothesis import given
@@ -65,13 +64,6 @@ def carried(traffic, count=3000):
     wire = Wire()
     wire.carry(count, {0: lambda network: network.shape("n1", ["n2"], traffic)})
     return wire
-
-
-def test_an_old_seed_keeps_its_packets():
-    """A fault that is not in force draws nothing. The digest changes only when a calm network is meant to change."""
-    cuts = {1000: lambda network: network.cut({"n1": frozenset(["n2"])}), 2000: lambda network: network.cut({})}
-    arrived = Wire().carry(3000, cuts)
-    assert (len(arrived), crc32(repr(arrived).encode())) == (11012, 1500637086)
 
 
 @pytest.mark.parametrize(

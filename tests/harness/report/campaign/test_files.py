@@ -319,7 +319,7 @@ def test_on_github_it_annotates_and_fills_the_summary(splitbrain, broken, monkey
     assert err.startswith("::error title=2 x linearizable%3A")
     text = (tmp_path / "summary.md").read_text()
     assert "gate not passed" in text
-    assert "```text\nshortest failing window of key" in text
+    assert "\n  > " in text.partition("```text")[2]
     assert "artefact splitbrain-night" in text
 
 

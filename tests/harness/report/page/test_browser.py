@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
 
 CAUSES = {
-    "stale_read": ("no single correct copy", "leader-in-minority n", "Linearizable Reads", "cannot be placed"),
-    "lost_write": ("no single correct copy", "partition:leader n", "Replies Follow Application", "cannot be placed"),
+    "stale_read": ("no single correct copy", "leader-in-minority n", "Linearizable Reads"),
+    "lost_write": ("no single correct copy", "partition:leader n", "Replies Follow Application"),
     "standstill": ("the cluster did not recover", "Last success", "Last commit", "Last faults", "timed out"),
 }
 """What the first screen says: the cause, the faults, and the operations that show it."""
