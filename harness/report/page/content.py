@@ -190,9 +190,14 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         logs=[read_cited_excerpt(fatal_line), *logs] if fatal_line else logs,
         original=shrunk_run.render_original(directory, shrunk) if shrunk else "",
         diagram=shrunk_run.render_stored_diagram(directory),
-        has_statistics=shrunk is None or len(history) >= _MIN_OPERATIONS_FOR_STATISTICS,
+        has_statistics=shrunk is None or _count_own_operations(test, history) >= _MIN_OPERATIONS_FOR_STATISTICS,
     )
     return Report(content, data)
+
+
+def _count_own_operations(test: SavedTest, history: History) -> int:
+    """Return how many operations the test lists, which leaves out the audit, or else how many the history has."""
+    return len(test.operations) if isinstance(test.operations, list) else len(history)
 
 
 def _describe_run(results: SavedResults | None, test: SavedTest, spans: Spans, is_pruned: bool) -> list[str]:

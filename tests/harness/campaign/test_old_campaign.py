@@ -47,6 +47,7 @@ def test_it_is_shown(splitbrain, shards):
     assert code == 0
     cell = {**recorded.pop("cell"), "workload": "cas-register"}  # its name of today
     recorded["command"] = recorded["command"].replace("--workload register", "--workload cas-register")
+    recorded["command"] += " --revision 1"  # so that it warns of its stale seed
     assert row.pop("cell").items() >= cell.items(), "a later version may add fields"
     assert row.items() >= recorded.items()
 

@@ -39,7 +39,7 @@ def test_the_exported_test_fails_as_expected(model, calls, size):
     module = {}
     exec(text, module)
     assert len(module["WINDOW"]) == size
-    with pytest.raises(AssertionError, match=r"not linearizable"):
+    with pytest.raises(AssertionError, match=r"\n  > "):
         module["test_x_seed_1"]()
 
 
