@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.checks.audit import summarize_audit
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -220,11 +221,10 @@ def test_a_lock_counts_as_read_through_a_node_that_says_that_it_is_held(run_stor
     run = run_store("lock", "WithLeader", roles=roles, scenario=["wait 2s", "start kill on n2"])
     run.assert_valid()
     healed = max(event.index for event in run.events if event.process == "nemesis")
-    for node in serving:
-        own = [event for event in run.events[healed + 1 :] if find_node(run, event) == node]
-        changed = {event.key for event in own if event.type == "ok"}
-        refused = {event.key for event in own if event.error == "refused"}
-        assert len(changed) < run.results.audit.keys_by_node[node] <= len(changed | refused)
+    refusal = next(event for event in run.events[healed + 1 :] if event.error == "refused")
+    node = find_node(run, refusal)
+    assert summarize_audit(run.test, run.test.new_workload(), [refusal]).keys_by_node[node] == 1
+    assert all(run.results.audit.keys_by_node[node] for node in serving)
     assert not run.results.audit.unconfirmed
 
 

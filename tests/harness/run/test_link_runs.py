@@ -175,7 +175,7 @@ def test_a_helper_is_killed_only_on_request_and_excuses_no_loss(tmp_path, fault,
     assert results["verdict"] == verdict
     assert ("store" in results["reason"]) == (verdict == "invalid")
     if verdict == "invalid":
-        adapter = f"{SUPPORT / 'toys' / 'gateway.py'}:Volatile"
+        adapter = f"{SUPPORT / 'defects' / 'gateway.py'}:Volatile"
         run_command(tmp_path, "export", "run", "--bug-report", "report", "--system", adapter)
         report = (tmp_path / "report" / "README.md").read_text()
         assert "store (port 8000)" in report.replace("\\", "")
@@ -298,7 +298,7 @@ for request in map(json.loads, sys.stdin):
 def run_project(directory, behaviour, options, helpers=("store",)):
     require_compose()
     for name in ("gateway.py", "gateway_programs.py"):
-        shutil.copy(SUPPORT / "toys" / name, directory)
+        shutil.copy(SUPPORT / "defects" / name, directory)
     (directory / "client.py").write_text(CLIENT)
     common = {"image": find_shell_image(), "init": True, "volumes": [".:/app:ro"]}
     program = "python3 /app/gateway_programs.py"

@@ -1,4 +1,4 @@
 """Systems whose shapes and defects are settings, including those of the matrix.
 
-All are built on `ailing_server`. Nodes get copies of these files, which therefore import each other by bare names.
+Most are built on `ailing_server`. Nodes get copies of these files, which therefore import each other by bare names.
 """

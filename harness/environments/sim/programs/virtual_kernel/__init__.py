@@ -8,7 +8,7 @@ library and greenlet, and it is imported under its own name. Like a kernel it ex
 kept in module variables.
 
 The replaced modules are private parts of CPython, which can change in any new version. The simulator therefore supports
-only the tested versions in `protocol.SUPPORTED_VERSIONS`. A conformance suite (tests/support/kernel_behaviours) runs
+only the tested versions in `protocol.SUPPORTED_VERSIONS`. A conformance suite (tests/support/machines/kernel_behaviours) runs
 the same programs on the real kernel and on the virtual kernel, and requires the same results. To run the suite with
 another interpreter, install greenlet there and name the interpreter:
 
