@@ -8,9 +8,9 @@ library and greenlet, and it is imported under its own name. Like a kernel it ex
 kept in module variables.
 
 The replaced modules are private parts of CPython, which can change in any new version. The simulator therefore supports
-only the tested versions in `protocol.SUPPORTED_VERSIONS`. A conformance suite (tests/support/machines/kernel_behaviours) runs
-the same programs on the real kernel and on the virtual kernel, and requires the same results. To run the suite with
-another interpreter, install greenlet there and name the interpreter:
+only the tested versions in `protocol.SUPPORTED_VERSIONS`. A conformance suite
+(tests/support/machines/kernel_behaviours) runs the same programs on the real kernel and on the virtual kernel, and
+requires the same results. To run the suite with another interpreter, install greenlet there and name the interpreter:
 
     SPLITBRAIN_TEST_PYTHON=/usr/bin/python3.13 pytest tests/harness/environments/sim/programs/test_virtual_kernel.py
 """
