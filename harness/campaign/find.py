@@ -27,6 +27,7 @@ from splitbrain.harness.campaign.directory import (
 )
 from splitbrain.harness.campaign.plan.load import Table, apply_overrides, load_plan
 from splitbrain.harness.campaign.plan.schema import Gate, Plan
+from splitbrain.harness.campaign.plan.secrets import adopt_references
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord, Timestamp
@@ -260,10 +261,11 @@ def require_unchanged(definition: Definition, plan: Plan) -> None:
 
 def _describe_plan_changes(definition: Definition, plan: Plan, ignored: Collection[str]) -> str:
     """Describe how `plan` differs from the campaign's plan, apart from `ignored` settings. Empty if they are equal."""
+    recorded = definition.load_plan()
     # Earlier releases recorded the default time limit even if it was open.
     original, current = (
         {**candidate.to_record(), "time_limit_s": candidate.time_limit_s}
-        for candidate in (definition.load_plan(), plan)
+        for candidate in (recorded, adopt_references(plan, recorded))
     )
     if legacy.is_legacy_plan(definition.plan) and current["axes"]["workload"] == [legacy.LEGACY_WORKLOAD]:
         current["axes"]["workload"] = original["axes"]["workload"]

@@ -386,8 +386,9 @@ def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignD
 def _load_plan(path: Path | None, options: dict[str, Any], terminal: Terminal) -> Plan:
     """Load a new plan, and say if its seeds are stale, or if it varies the revision, which selects nothing."""
     from splitbrain.harness.campaign.plan.load import load_plan
+    from splitbrain.harness.campaign.plan.secrets import conceal_plan
 
-    plan = load_plan(path, options)
+    plan = conceal_plan(load_plan(path, options))
     for revision in plan.axes.revision:
         if isinstance(revision, int) and (notice := describe_stale_seed(revision)):
             terminal.say(notice)
@@ -420,6 +421,7 @@ def _load_campaign_to_resume(
         require_unchanged,
     )
     from splitbrain.harness.campaign.plan.load import apply_overrides, load_plan
+    from splitbrain.harness.campaign.plan.secrets import conceal_plan
 
     if path is not None and not path.is_file():
         campaign = find_campaign(store, str(path))
@@ -435,18 +437,24 @@ def _load_campaign_to_resume(
     require_unchanged(definition, plan)
     require_resumable(campaign)
     user_plan = plan if path is not None and path.is_file() else load_plan(None, {"seeds": {"count": 1}, **options})
-    _require_trusted_code(definition, user_plan)
+    # As in a new campaign, this sets the variables for secrets that the user has written out.
+    _require_trusted_code(definition, conceal_plan(user_plan))
     return campaign, plan
 
 
 def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
     """Raise `UsageError` if the recorded campaign would run custom code that the user has not named explicitly."""
+    from splitbrain.harness.campaign.plan.secrets import is_same_client
     from splitbrain.harness.definition.command_lines import user_code_flags
+    from splitbrain.harness.definition.options import hide_option
 
     trusted = {name for axis in (user_plan.axes.system, user_plan.axes.workload) for name in axis}
     flags = {word for cell in definition.cells for word in user_code_flags(cell.system, cell.workload or "")}
+    untrusted = {cell.client for cell in definition.cells if cell.client} - {user_plan.client}
     clients = {
-        f"--client {shell(cell.client)}" for cell in definition.cells if cell.client not in (None, user_plan.client)
+        f"--client {shell(hide_option('client', client))}"
+        for client in untrusted
+        if not is_same_client(client, user_plan.client)
     }
     if clients or any(shlex.split(flag)[1] not in trusted for flag in flags):
         missing = " ".join(dict.fromkeys([*(definition.user_code_options() or sorted(flags)), *clients]))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -28,9 +29,10 @@ from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.definition.builder import fix_tuning, with_scenario, with_schedule
-from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
+from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS, user_code_flags
 from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.options import hide_option
+from splitbrain.harness.definition.secret_options import conceal_client, conceal_tuning
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.definition.variation import follows_from_seed
@@ -49,7 +51,7 @@ from splitbrain.harness.report.regression import (
 from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.safety import escape
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.safety.hiding import find_given_secrets
+from splitbrain.harness.safety.references import REFERENCE
 from splitbrain.harness.safety.untrusted import require_file
 from splitbrain.harness.shrink.original import find_run, read_failure
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
@@ -194,30 +196,45 @@ def _export_test(
 ) -> None:
     """Write a test that repeats the simulation, starts the system, or only checks the history. Raises `UsageError`."""
     hints = []
+    run = path if path.is_dir() else path.parent
     recorded = validate_test(artefact.definition)
     if hosts is not None and (recorded.environment == SimEnvironment.name or not live):
         raise UsageError("--hosts: only with --live, for a run on ssh or attach; leave it out")
     if recorded.environment == SimEnvironment.name:
         artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, system, workload))
-        text = render_simulated_test(_make_repeatable(artefact), target.parent)
+        artefact = _make_repeatable(artefact)
+        artefact = msgspec.structs.replace(artefact, definition=_remove_secrets(artefact.definition, run))
+        text = render_simulated_test(artefact, target.parent)
     elif live:
         confirmed = with_code(recorded, system, workload)
         confirmed = with_hosts(confirmed, None, hosts)
         confirmed = with_sensitive_settings(confirmed, None, settings)
-        text = render_live_test(_build_live_test(artefact, confirmed, path), artefact.failure, target.parent)
+        test = _remove_secrets(_build_live_test(artefact, confirmed, path), run)
+        text = render_live_test(test, artefact.failure, target.parent)
     else:
         artefact = msgspec.structs.replace(
             artefact, definition=with_code(recorded, system or recorded.system, workload)
         )
         is_trusted = system is not None or not SYSTEMS.is_user_code(recorded.system)
-        run = path if path.is_dir() else path.parent
         text = read_secrets(run).hide(_render_history_test(artefact, run, is_trusted))
         hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
-    if find_given_secrets(recorded.client, recorded.tuning).find(text):
-        hints.append(
-            f"{target} has a secret from --client or --tuning, which it needs to run; take care where you put it"
-        )
+    if names := dict.fromkeys(re.findall(REFERENCE, text)):
+        hints.append(f"the test takes secrets from the environment; set {', '.join(names)} before you run it")
     Terminal().lines([*hints, write_test(target, text)])
+
+
+def _remove_secrets(test: Test, run: Path) -> Test:
+    """Return a confirmed test with names in place of secrets. Its faults may quote the paths and requests of a node."""
+    if not user_code_flags(test.system, test.workload) and not test.client:
+        return test
+    secrets = read_secrets(run)
+    return msgspec.structs.replace(
+        test,
+        client=test.client and conceal_client(test.client, [test.system_class]),
+        tuning=test.tuning and conceal_tuning(test.tuning),
+        scenario=secrets.hide_in(test.scenario),
+        schedule=secrets.hide_in(test.schedule),
+    )
 
 
 def _choose_verify_limit(verify: bool, time_limit: float | None) -> float | None:

@@ -42,21 +42,20 @@ def user_code_flags(system: str, workload: str) -> list[str]:
     return flags
 
 
-def list_confirmations(test: RecordedTest, *, has_secrets: bool = False) -> list[str]:
+def list_confirmations(test: RecordedTest) -> list[str]:
     """Return the shell-quoted flags for the test's user code, hosts and sensitive settings.
 
-    A command that runs a record must spell these out, since it does not take them from the record. Only a command
-    that is executed, and not shown, `has_secrets`.
+    A command that runs a record must spell these out, since it does not take them from the record.
     """
     host_flags = [] if test.hosts is None else [f"--hosts {shell(test.hosts)}"]
-    values = {name: each if has_secrets else hide_option(name, each) for name, each in sensitive_settings(test).items()}
+    values = {name: hide_option(name, each) for name, each in sensitive_settings(test).items()}
     settings = map(shell, options.to_arguments(values))
     return [*user_code_flags(test.system, test.workload), *host_flags, *settings]
 
 
-def replay_command(recorded: str, test: RecordedTest, *, has_secrets: bool = False) -> str:
+def replay_command(recorded: str, test: RecordedTest) -> str:
     """Return the command that replays a run or an artefact of the test."""
-    return " ".join(["splitbrain replay", shell(recorded), *list_confirmations(test, has_secrets=has_secrets)])
+    return " ".join(["splitbrain replay", shell(recorded), *list_confirmations(test)])
 
 
 def bug_report_command(run: str, test: RecordedTest, environment: str) -> str:

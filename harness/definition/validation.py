@@ -194,7 +194,8 @@ def _find_support_problems(test: Test) -> list[str]:
     if test.mutant is not None and test.mutant not in system.mutants:
         errors.append(f"--mutant {test.mutant}: {system.name} has {', '.join(system.mutants) or 'none'}")
     try:
-        system.parse_tuning(None if test.tuning == options.RANDOM_TUNING else test.tuning)
+        if test.tuning != options.RANDOM_TUNING:
+            test.settings()
         if workload.has_transactions:
             system.isolation_with(test.settings())
     except UsageError as error:

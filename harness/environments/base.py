@@ -36,7 +36,7 @@ from splitbrain.harness.agent.measurements import (
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.environments.digest import Digest
-from splitbrain.harness.environments.points import CrashPoints, PointWatch, RequestProxies
+from splitbrain.harness.environments.points import CrashPoints, PointNames, PointWatch, RequestProxies
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
 from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
 from splitbrain.harness.environments.settings import PacketFilter as PacketFilter
@@ -559,6 +559,8 @@ class Environment(Machines, FaultActions, Connections):
         self.nodes = nodes
         self.say = say
         self.warnings = Warnings(say)
+        self.point_names = PointNames()
+        """A run that may have secrets replaces this before `setup`."""
         self.address_changes = 0
         """How often a node's address has changed. Clients that were created earlier may have the wrong one."""
 

@@ -114,6 +114,22 @@ class PointWatch(msgspec.Struct, frozen=True):
         return sorted(matching)
 
 
+class PointNames:
+    """The translation between the names that the layers use and those of the harness. This one changes nothing."""
+
+    def hide(self, name: str) -> str:
+        """Return the harness's name for a point or a context of a layer."""
+        return name
+
+    def restore(self, names: Iterable[str]) -> list[str]:
+        """Return every name that a layer may have for these points or contexts."""
+        return list(names)
+
+    def restore_pattern(self, pattern: str) -> str:
+        """Return a pattern for the names of a layer, given a pattern for those of the harness."""
+        return pattern
+
+
 LayerCall = Callable[[str, str, Mapping[str, object]], Awaitable[object]]
 """Sends a verb with its arguments to one layer of a node, and returns the reply."""
 
@@ -121,8 +137,9 @@ LayerCall = Callable[[str, str, Mapping[str, object]], Awaitable[object]]
 class CrashPoints:
     """The points of all nodes, in the layers that these calls reach. All methods may raise `EnvironmentFailure`."""
 
-    def __init__(self, *layers: LayerCall) -> None:
+    def __init__(self, layers: Sequence[LayerCall], names: PointNames) -> None:
         self._layers = layers
+        self._names = names
         self._claimed: dict[str, LayerCall] = {}
         """The layer of the point that was claimed last at each node."""
 
@@ -131,15 +148,25 @@ class CrashPoints:
 
     async def watch(self, node: str, watch: PointWatch) -> None:
         """Replace the node's watch. It need not be running."""
-        arguments = msgspec.structs.asdict(watch)
-        del arguments["nodes"]
+        names = self._names
+        arguments = {
+            "pattern": names.restore_pattern(watch.pattern),
+            "skipped": names.restore(watch.skipped),
+            "context": watch.context and names.restore_pattern(watch.context),
+            "skipped_contexts": {
+                name: names.restore(contexts)
+                for point, contexts in watch.skipped_contexts.items()
+                for name in names.restore([point])
+            },
+            "within": watch.within,
+        }
         await self._call_layers(node, "watch_points", arguments)
 
     async def unwatch(self, node: str) -> ContextsByPoint:
         """End the node's watch, and any hold that was not claimed. Return the points that it came to meanwhile."""
         replies = await self._call_layers(node, "watch_points", {"pattern": None})
         return {
-            point: contexts
+            self._names.hide(point): list(map(self._names.hide, contexts))
             for passed in msgspec.convert(replies, list[dict[str, list[str]]])
             for point, contexts in passed.items()
         }
@@ -149,7 +176,8 @@ class CrashPoints:
         for call in self._layers:
             if reply := msgspec.convert(await call(node, "claim_point", {}), dict[str, str] | None):
                 self._claimed[node] = call
-                return Point(node, reply["name"], reply["path"], now_ns, reply["context"])
+                hide = self._names.hide
+                return Point(node, hide(reply["name"]), reply["path"], now_ns, hide(reply["context"]))
         return None
 
     async def find_state(self, node: str) -> str:
@@ -165,7 +193,8 @@ class CrashPoints:
         counts = Counter[str]()
         for node in nodes:
             for reply in await self._call_layers(node, "count_points", {}):
-                counts.update(msgspec.convert(reply, dict[str, int]))
+                for point, count in msgspec.convert(reply, dict[str, int]).items():
+                    counts[self._names.hide(point)] += count
         return counts
 
     async def count_contexts(self, nodes: Sequence[str]) -> Counter[tuple[str, str]]:
@@ -174,7 +203,8 @@ class CrashPoints:
         for node in nodes:
             for reply in await self._call_layers(node, "count_contexts", {}):
                 for point, contexts in msgspec.convert(reply, dict[str, dict[str, int]]).items():
-                    counts.update({(point, context): count for context, count in contexts.items()})
+                    for context, count in contexts.items():
+                        counts[self._names.hide(point), self._names.hide(context)] += count
         return counts
 
 

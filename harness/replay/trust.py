@@ -9,6 +9,8 @@ import msgspec
 
 from splitbrain.harness.definition import options
 from splitbrain.harness.definition.command_lines import sensitive_settings, user_code_flags
+from splitbrain.harness.definition.options import hide_option
+from splitbrain.harness.definition.secret_options import conceal_client
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import AUTO
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
@@ -52,6 +54,8 @@ def with_sensitive_settings(test: Test, env: str | None, values: Mapping[str, ob
         if stays or not options.OPTIONS[name].environments
     }
     if missing := {name: value for name, value in recorded.items() if name not in settings}:
-        flags = shlex.join(options.to_arguments(missing))
+        flags = shlex.join(options.to_arguments({name: hide_option(name, value) for name, value in missing.items()}))
         raise UsageError(f"the recorded test has security-sensitive settings; if you trust them, add {flags}")
+    if client := settings.get("client"):
+        settings["client"] = conceal_client(str(client))
     return msgspec.structs.replace(test, **settings)

@@ -1,14 +1,15 @@
-"""Hide secrets in everything that leaves a run: its results, its notices and its exceptions.
+"""Hide secrets in everything that leaves a run: its results, its notices, its exceptions and its sweep.
 
 This module reaches every string of the results, so a new field needs no care. Rows, signatures and the reports of
 campaigns are all made from the results, so they have no secrets either. The raw files of the run stay as they are. The
 run only notes where they have secrets, so that the secrets can be hidden when the files are quoted later.
 
-Two kinds of new code have to hide secrets themselves:
+A test's options and the names of points have no secrets to begin with; see `definition.secret_options` and
+`point_names`. Two kinds of new code have to hide secrets themselves:
 
 - Code that shows a part of a run's raw files uses `stored_runs.lines.read_lines` for a log, and
   `stored_runs.secrets.read_secrets` for anything else.
-- Code that shows the options of a test uses `str(cell)` or `hide_option`.
+- Code that shows stored options uses `str(cell)` or `hide_option`, because release 0.3.0 has stored their secrets.
 
 Hide the secrets in a text before you wrap it, draw it or put it into markup, since a secret that is split or escaped
 may not be recognized. Add each new input or output to tests/harness/run/test_secrets.py, which plants a secret in every
@@ -20,14 +21,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
+from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.options import to_arguments
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.failures.signature import plain_words
+from splitbrain.harness.run.point_names import NamesWithoutSecrets
 from splitbrain.harness.safety.hiding import Secrets, list_strings, select_secrets
 from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.matching import Value
@@ -40,6 +44,8 @@ from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.run_state import get_run_state
 from splitbrain.harness.systems.values import gather_run_values
 
+T = TypeVar("T")
+
 
 class RunSecrets:
     """The secrets of a run in the directory `run`. They grow as the adapter describes its nodes."""
@@ -51,6 +57,7 @@ class RunSecrets:
         options = {name: value for name, value in test.options().items() if name not in FREE_TEXT_OPTIONS}
         self._public_texts = ["--seed", "--revision", *to_arguments(options), str(run.absolute())]
         self._gathered: tuple[int, Inventory, Secrets] | None = None
+        self.point_names = NamesWithoutSecrets(self.find)
 
     def find(self) -> Secrets:
         """Return the secrets that are known by now."""
@@ -59,19 +66,28 @@ class RunSecrets:
     def hide_in_notices(self, say: Say) -> Say:
         return lambda notice: say(self.find().hide(notice))
 
+    def hide_in_checks(self, cluster: Judgement) -> Judgement:
+        """Return the judgement without secrets in the results of its checks."""
+        checks, _ = self._hide_in(cluster.checks, self._public_texts)
+        return msgspec.structs.replace(cluster, checks=checks)
+
     def hide_in_results(self, results: Results) -> Results:
         """Return the results without secrets, and with the places at which the run's files have them."""
+        hidden, secrets = self._hide_in(results, [*self._public_texts, *list_versions(results)])
         inventory, _ = self._gather()
-        texts = list(dict.fromkeys(list_strings(msgspec.to_builtins(results))))
-        for text in texts:
-            inventory.add_output(text)
-        secrets = select_secrets(inventory.values, [*self._public_texts, *list_versions(results)])
-        quoted = dict.fromkeys(each.value for text in texts for each in secrets.find(text))
-        hidden = Secrets([*secrets.values, *_list_remains_in_signatures(quoted)]).hide_in(results)
-
         # A bug report also leaves out what is merely private.
         located = inventory.values if results.failed_checks else secrets.values
         return msgspec.structs.replace(hidden, variables=find_occurrences(self._run, located) or msgspec.UNSET)
+
+    def _hide_in(self, record: T, public_texts: Iterable[str]) -> tuple[T, Secrets]:
+        """Return the record without secrets, and the secrets, including those that only the record itself reveals."""
+        inventory, _ = self._gather()
+        texts = list(dict.fromkeys(list_strings(msgspec.to_builtins(record))))
+        for text in texts:
+            inventory.add_output(text)
+        secrets = select_secrets(inventory.values, public_texts)
+        quoted = dict.fromkeys(each.value for text in texts for each in secrets.find(text))
+        return Secrets([*secrets.values, *_list_remains_in_signatures(quoted)]).hide_in(record), secrets
 
     @contextmanager
     def hiding_errors(self) -> Iterator[None]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.completeness import is_untested
@@ -25,18 +26,27 @@ from splitbrain.harness.run.rounds.timed import TimedRound
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.store import DEFINITION, RunDirectory
 
+if TYPE_CHECKING:
+    from splitbrain.harness.run.secrets import RunSecrets
+
 
 class ClusterSeries:
     """What a run carries from one cluster to the next, and its decision when to stop."""
 
     def __init__(
-        self, test: Test, scripts: ScriptSource | None, directory: RunDirectory, now_ns: Callable[[], int]
+        self,
+        test: Test,
+        scripts: ScriptSource | None,
+        directory: RunDirectory,
+        now_ns: Callable[[], int],
+        secrets: RunSecrets | None,
     ) -> None:
         self.clusters: list[Judgement] = []
         self._test = test
         self._scripts = scripts
         self._directory = directory.path
         self._now_ns = now_ns
+        self._secrets = secrets
         self._kept_files = {DEFINITION, *(path.name for path in directory.path.iterdir())}
         self._deadline_ns = 0
         self._misses = 0
@@ -56,7 +66,8 @@ class ClusterSeries:
     def note_cluster(self, cluster: Judgement) -> None:
         """Learn from a cluster that has been checked."""
         if self._scripts is not None:
-            self._scripts.note_cluster(cluster)
+            # The scripts may keep the signatures of the failures in the store's sweep.
+            self._scripts.note_cluster(cluster if self._secrets is None else self._secrets.hide_in_checks(cluster))
         if self.clusters:
             self._misses = 0 if cluster.faults else self._misses + 1
         self.clusters.append(cluster)

@@ -17,6 +17,7 @@ from splitbrain.harness.safety.inventory import Inventory, find_printed_credenti
 from splitbrain.harness.safety.matching import Match, Matcher, Value
 from splitbrain.harness.safety.placeholders import FREE_TEXT_OPTIONS, PLACEHOLDER
 from splitbrain.harness.safety.portable.credentials import Credential, find_credentials
+from splitbrain.harness.safety.references import is_in_reference
 from splitbrain.harness.safety.secrecy import Secrecy, looks_random
 
 T = TypeVar("T")
@@ -54,7 +55,8 @@ class Secrets:
         # A known value has the better name, and its end is certain.
         starts = {replacement.start for replacement in known}
         others = [_replace_credential(each) for each in find_printed_credentials(text) if each.start not in starts]
-        return sorted([*known, *others], key=lambda replacement: (replacement.start, -replacement.end))
+        replacements = [each for each in (*known, *others) if not is_in_reference(text, each.start)]
+        return sorted(replacements, key=lambda replacement: (replacement.start, -replacement.end))
 
     def hide(self, text: str) -> str:
         return replace_secrets(text, self.find(text))
@@ -191,11 +193,27 @@ def find_given_secrets(client: str | msgspec.UnsetType | None = None, tuning: st
 
 @lru_cache(maxsize=256)
 def _find_given_secrets(shell: frozenset[tuple[str, str]], client: str | None, tuning: str | None) -> Secrets:
+    # A value that merely may be a secret is often a path or a name that the user needs to see.
+    return Secrets(_gather_given(shell, client, tuning).select(Secrecy.WORD, Secrecy.CERTAIN))
+
+
+def find_option_secrets(client: str | None = None, tuning: str | None = None, known: tuple[Value, ...] = ()) -> Secrets:
+    """Return what an option must not keep: the `known` values, and all that a run would hide of it and of the shell."""
+    return _find_option_secrets(frozenset(os.environ.items()), client, tuning, known)
+
+
+@lru_cache(maxsize=256)
+def _find_option_secrets(
+    shell: frozenset[tuple[str, str]], client: str | None, tuning: str | None, known: tuple[Value, ...]
+) -> Secrets:
+    return select_secrets([*_gather_given(shell, client, tuning).values, *known], public_texts=())
+
+
+def _gather_given(shell: frozenset[tuple[str, str]], client: str | None, tuning: str | None) -> Inventory:
     inventory = Inventory()
     inventory.add_variables(sorted(shell))
     inventory.add_options(client, tuning)
-    # A value that merely may be a secret is often a path or a name that the user needs to see.
-    return Secrets(inventory.select(Secrecy.WORD, Secrecy.CERTAIN))
+    return inventory
 
 
 def hide_options_in_json(document: bytes) -> bytes:
@@ -203,7 +221,7 @@ def hide_options_in_json(document: bytes) -> bytes:
 
     def hide(field: re.Match[bytes]) -> bytes:
         text = msgspec.json.decode(field["text"], type=str)
-        secrets = find_given_secrets(**{field["name"].decode(): text})
+        secrets = find_option_secrets(client=text) if field["name"] == b"client" else find_option_secrets(tuning=text)
         return b'"%s":%s' % (field["name"], msgspec.json.encode(secrets.hide(text)))
 
     names = "|".join(FREE_TEXT_OPTIONS).encode()

@@ -12,6 +12,7 @@ from itertools import pairwise
 from splitbrain.harness.safety.matching import Matcher, Value
 from splitbrain.harness.safety.portable.credentials import CREDENTIAL_KEY, Credential, find_credentials
 from splitbrain.harness.safety.portable.derive import DECODINGS, derive
+from splitbrain.harness.safety.references import expand_set_variables, is_in_reference
 from splitbrain.harness.safety.secrecy import (
     COMMON_WORDS,
     MIN_LENGTH,
@@ -133,12 +134,12 @@ class Inventory:
     def add_options(self, client: str | None, tuning: str | None) -> None:
         """Add the credentials in the two options of a test that are free text."""
         try:
-            self.add_command(shlex.split(client or ""))
+            self.add_command([expand_set_variables(word) for word in shlex.split(client or "")])
         except ValueError:  # a stored run may have any text
             self.add_text(client or "")
         # A setting is usually a choice among words, such as `lock-token=fencing`, and tells one test from another.
         for setting in (tuning or "").split(","):
-            self.add_output(setting)
+            self.add_output(expand_set_variables(setting))
 
     def add_output(self, text: str) -> None:
         """Add the credentials in a line of a log or in an error."""
@@ -160,7 +161,7 @@ class Inventory:
         self._add_credentials(text, find_credentials(text), prefix)
 
     def _add_credentials(self, text: str, credentials: Sequence[Credential], prefix: str = "") -> None:
-        plausible = list(filter(_is_plausible, credentials))
+        plausible = [each for each in credentials if _is_plausible(each) and not is_in_reference(text, each.start)]
         masked = self._mask_known(text) if plausible else text
         for credential in plausible:
             unknown = masked[credential.start : credential.end]
@@ -236,7 +237,7 @@ def _is_printed_secret(credential: Credential, text: str) -> bool:
     if key in _KEYS_OF_DATA or len(credential.text) < MIN_SECRET_LENGTH:
         return False
     line = text[max(0, credential.start - _MAX_LINE_LENGTH) : credential.start].rpartition("\n")[2]
-    if re.match(r"\$[A-Z_]{2}", credential.text) or f"${credential.name.upper()}" in line:  # hidden already
+    if re.match(r"\\?\$[A-Z_]{2}", credential.text) or f"${credential.name.upper()}" in line:  # hidden already
         return False
     if key in ("token", "cookie", "pass") and not _looks_generated(credential.text):
         return False

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 
+from splitbrain.harness.safety.references import REFERENCE
+
 PLACEHOLDER = r"\$[A-Z_][A-Z\d_]+"
 """It has only capitals, unlike a word of the tested system such as MongoDB's `$inc`."""
 
 FREE_TEXT_OPTIONS = ("client", "tuning")
-"""The options of a test that may have secrets, and are therefore shown with placeholders."""
+"""The options of a test that may have secrets."""
 
 
 def could_stand_for(hidden: str, text: str) -> bool:
@@ -28,4 +30,4 @@ def could_stand_for(hidden: str, text: str) -> bool:
 
 def without_names(hidden: str) -> str:
     """Return the text with the same placeholder for every secret, since their names depend on the shell."""
-    return re.sub(PLACEHOLDER, "$SECRET", hidden)
+    return re.sub(f"{PLACEHOLDER}|{REFERENCE}", "$SECRET", hidden)

@@ -82,7 +82,7 @@ class StressStep:
         test = self._test
         tuning = format_tuning(test, merge_settings(test, settings))
         try:
-            test.system_class.parse_tuning(tuning)
+            replace(test, tuning=tuning).settings()
         except UsageError:
             return replace(test, tuning=RANDOM_TUNING) if test.tuning is None and not self._values else None
         return replace(test, tuning=tuning)

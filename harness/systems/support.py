@@ -7,6 +7,7 @@ from pathlib import Path
 
 from splitbrain.harness.clients.base import ClientCommand, split_command
 from splitbrain.harness.nodes.capabilities import Capability
+from splitbrain.harness.safety.references import expand
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import validate_data_attributes, validate_recovery_attributes
 
@@ -54,7 +55,7 @@ def declares(system: type[System], name: str) -> bool:
 def find_client_command(system: type[System], option: str | None = None) -> ClientCommand | None:
     """Return the command of the clients: that of `--client`, or else the adapter's. None if they are Python objects."""
     if option:
-        return ClientCommand(split_command(option))
+        return ClientCommand(tuple(map(expand, split_command(option))))
     adapters = [cls for cls in system.__mro__ if not cls.__module__.startswith("splitbrain.")]
     if any(vars(cls).keys() & {"client", "open_client"} for cls in adapters):  # that method may use `client_command`
         return None

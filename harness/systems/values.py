@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import os
 import re
+import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -13,10 +14,12 @@ from typing import NamedTuple, Protocol, runtime_checkable
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.location import to_argv
 from splitbrain.harness.safety.inventory import Inventory
+from splitbrain.harness.safety.matching import Value
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import ask_adapter
-from splitbrain.harness.systems.description import NodeDescription
+from splitbrain.harness.systems.description import NodeDescription, describe_nodes
 from splitbrain.harness.systems.run_state import get_run_state
+from splitbrain.harness.systems.support import find_fixed_nodes
 
 
 class _Sources(NamedTuple):
@@ -56,6 +59,15 @@ def gather_values(system: System, nodes: Sequence[NodeDescription], client: str 
     names = [node.location.name for node in nodes]
     places = [place for node in nodes for place in (node.location.directory, node.location.address)]
     return _gather(system, _Sources(variables, commands, files, client), names, places)
+
+
+def gather_imaginary_values(adapter: type[System]) -> list[Value]:
+    """Return the values that the nodes of an imaginary cluster would get; none if the adapter refuses that cluster."""
+    names = find_fixed_nodes(adapter, None) or ("n1", "n2", "n3")
+    with tempfile.TemporaryDirectory(prefix="splitbrain-") as root, suppress(UsageError):
+        system = adapter(mutant=None, clock_base="monotonic", tuning={})
+        return gather_values(system, describe_nodes(system, names, root)).values
+    return []
 
 
 def _gather(system: System, sources: _Sources, names: Sequence[str], places: Sequence[str]) -> Inventory:

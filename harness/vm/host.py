@@ -29,6 +29,7 @@ from splitbrain.harness.run.runner import save_results
 from splitbrain.harness.run.wrapper import Inspected, Inspection, Wrapper
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.hiding import find_given_secrets
+from splitbrain.harness.safety.references import read_variables
 from splitbrain.harness.store import ARTEFACT, DEFINITION, RESULTS, RunDirectory, Say, save
 from splitbrain.harness.stored_runs.logs import list_logs
 from splitbrain.harness.systems.checks import sum_check_timeouts
@@ -106,7 +107,9 @@ def _decode_results(encoded: bytes, directory: RunDirectory) -> Results:
 def _execute(test: Test, files: Path, say: Say, inspection: Inspection | None = None) -> _Outcome:
     """Run the guest, and copy its files. Raises the `UsageError` or `EnvironmentFailure` that ended its harness."""
     normalized = normalize(test)
+    referenced = read_variables(f"{test.client or ''} {test.tuning or ''}")
     needs = find_needs(normalized)
+    needs = replace(needs, variables=needs.variables | referenced)
     image = ensure_image(needs, say)
     job = mailbox.Job(normalized, needs.directory, needs.variables, _compute_patience_s(test))
     passed = ", ".join(needs.variables) or "none"

@@ -374,6 +374,7 @@ class Plan(_StrictModel):
     declare(vars(), {key: _build_key_field(OPTIONS[name]) for name, key in PLAN_KEYS.items()})
     if TYPE_CHECKING:  # one of the declared fields
         client: str | None = None
+        look_for: str | None = None
     budget: Budget = Budget()
     limits: Limits = Limits()
     jobs: Annotated[int, Field(gt=0, le=10_000)] = 1

@@ -45,7 +45,7 @@ class NodeLayers:
     ) -> None:
         """`logs` are the adapter's. Faults spare those below `node.data`, since they are evidence about the node."""
         self.wanted = frozenset(wanted) - {LINK}  # the link layer changes neither how nodes start nor their files
-        self.proxies = NodeProxies(environment.nodes, call_agent, is_wanted=LINK in wanted)
+        self.proxies = NodeProxies(environment, call_agent, is_wanted=LINK in wanted)
         self.points: CrashPoints | None = None
         self.obstacles: dict[str, str] = {}
         """Why each of the layers that cannot work here has been ruled out."""
@@ -122,7 +122,7 @@ class NodeLayers:
             calls.append(lambda node, verb, arguments: self._call(node, DISK, verb, **arguments))
         if self.proxies.is_installed:
             calls.append(self.proxies.call)
-        self.points = CrashPoints(*calls) if calls else None
+        self.points = CrashPoints(calls, self._environment.point_names) if calls else None
 
     async def _call(self, node: Node, layer: str, verb: str, **arguments: object) -> object:
         return await self._call_agent(node, "call_layer", layer=layer, method=verb, arguments=arguments)

@@ -6,11 +6,12 @@ The proxies are daemons; see `agent.link_layer`. A run has them only if it may a
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 import msgspec
 
 from splitbrain.harness.agent.layers import LINK
+from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.points import Disturbance, RequestProxies
 from splitbrain.harness.environments.real.rpc import AgentCall
 from splitbrain.harness.environments.real.tasks import gather_all
@@ -19,10 +20,11 @@ from splitbrain.harness.environments.real.tasks import gather_all
 class NodeProxies(RequestProxies):
     """The proxies of the nodes. If they are wanted but cannot be installed, `obstacle` says why."""
 
-    def __init__(self, nodes: Sequence[str], call_agent: AgentCall, is_wanted: bool) -> None:
+    def __init__(self, environment: Environment, call_agent: AgentCall, is_wanted: bool) -> None:
         self.is_installed = False
         self.obstacle: str | None = None
-        self._nodes = nodes
+        self._environment = environment
+        self._nodes = environment.nodes
         self._call_agent = call_agent
         self._is_wanted = is_wanted
 
@@ -50,7 +52,10 @@ class NodeProxies(RequestProxies):
 
     async def read_disturbance(self, node: str) -> Disturbance | None:
         disturbance = msgspec.convert(await self.call(node, "read_disturbance", {}), Disturbance | None)
-        return disturbance if disturbance and disturbance.point else None
+        if disturbance is None or disturbance.point is None:
+            return None
+        hide = self._environment.point_names.hide
+        return msgspec.structs.replace(disturbance, point=hide(disturbance.point), context=hide(disturbance.context))
 
     async def disarm(self, node: str) -> None:
         await self.call(node, "disarm", {})
