@@ -17,8 +17,7 @@ inputs:
     description: >-
       Whether to upload the files of the failed runs, as an archive in the artefact whose name ends in `-runs`.
       These files can contain secrets, and everyone who can read the repository can download them.
-      Set this to false to upload only the reports.
-    default: "true"
+    default: "false"
   python:
     description: The version of Python.
     default: "3.12"

@@ -3,8 +3,8 @@
 # SPLITBRAIN: "splitbrain[docker] @ git+https://git.example.org/testing/splitbrain@main".
 variables:
   SPLITBRAIN: ".[docker]"
-  # The files of failed runs can contain secrets. Set this to "" to upload only the reports.
-  SPLITBRAIN_ARCHIVE: --archive failed-runs.tar.gz
+  # With "--archive failed-runs.tar.gz", the files of failed runs are uploaded too. They can contain secrets.
+  SPLITBRAIN_ARCHIVE: ""
 
 .splitbrain:
   image: python:3.12-bookworm

@@ -28,8 +28,8 @@ jobs:
       - uses: ./
         with:
           plan: ready/night.toml
-          # The files of failed runs can contain secrets. With false, only the reports are uploaded.
-          upload-runs: true
+          # With true, the files of failed runs are uploaded too. They can contain secrets.
+          upload-runs: false
       # A cache is otherwise saved only after a success, so the next night would know nothing of a failure.
       - if: always()
         uses: actions/cache/save@v6

@@ -16,5 +16,5 @@ jobs:
       - uses: ./
         with:
           plan: ready/pull-request.toml
-          # The files of failed runs can contain secrets. With false, only the reports are uploaded.
-          upload-runs: true
+          # With true, the files of failed runs are uploaded too. They can contain secrets.
+          upload-runs: false

@@ -69,7 +69,7 @@ def workspace(tmp_path):
 
 @pytest.mark.integration
 def test_the_action_uploads_the_reports_by_themselves_and_the_runs_as_one_file(workspace):
-    code, artefacts = run_action(workspace, plan="plan.toml", artefact="night", store="my runs")
+    code, artefacts = run_action(workspace, plan="plan.toml", artefact="night", store="my runs", upload_runs="true")
     assert (code, list(artefacts)) == (1, ["night", "night-runs"])
     reports = {f"report/{name}" for name in ("junit.xml", "gate.json", "gate.md", "campaign.html", "failure-N.png")}
     assert {re.sub(r"\d", "N", name) for name in artefacts["night"]} == reports
@@ -78,8 +78,8 @@ def test_the_action_uploads_the_reports_by_themselves_and_the_runs_as_one_file(w
 
 
 @pytest.mark.slow
-def test_the_action_can_leave_the_runs_out(workspace):
-    code, artefacts = run_action(workspace, plan="plan.toml", artefact="night", upload_runs="false")
+def test_by_default_the_action_leaves_the_runs_out(workspace):
+    code, artefacts = run_action(workspace, plan="plan.toml", artefact="night")
     assert (code, list(artefacts)) == (1, ["night"])
     assert not list(workspace.parent.rglob("*.tar.gz"))
 
@@ -88,8 +88,9 @@ def test_a_misspelt_refusal_uploads_no_runs(workspace):
     assert run_action(workspace, plan="plan.toml", artefact="night", upload_runs="no") == (254, {"night": {}})
 
 
-def test_gitlab_uploads_the_reports_and_the_archive():
-    _, archive = GITLAB["variables"]["SPLITBRAIN_ARCHIVE"].split()
+def test_gitlab_uploads_the_reports_and_on_request_the_archive():
+    (archive,) = re.findall(r'"--archive (\S+)"', (ROOT / "ready/gitlab-ci.yml").read_text())
+    assert GITLAB["variables"]["SPLITBRAIN_ARCHIVE"] == ""
     assert GITLAB[".splitbrain"]["artifacts"]["paths"] == ["report", archive]
     assert all("$SPLITBRAIN_ARCHIVE" in GITLAB[job]["script"][0] for job in ("splitbrain", "splitbrain-night"))
 
