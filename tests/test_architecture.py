@@ -431,6 +431,7 @@ def test_only_a_doubt_in_the_ledger_takes_back_a_verdict():
     assert find_functions(after_checkers, replaces("verdict", "checks")) == {
         "checks/doubts.py:_apply",
         "checks/results.py:add_doubts",
+        "run/secrets.py:hide_in_checks",  # it changes only texts
     }
     judging = find_files(RUN_FOLDERS, lambda node: is_call_of(node, "Check", "Judgement"))
     assert {file.partition("/")[0] for file in judging} == {"checks"}

@@ -27,7 +27,7 @@ from splitbrain.harness.campaign.directory import (
 )
 from splitbrain.harness.campaign.plan.load import Table, apply_overrides, load_plan
 from splitbrain.harness.campaign.plan.schema import Gate, Plan
-from splitbrain.harness.campaign.plan.secrets import adopt_references
+from splitbrain.harness.campaign.plan.secrets import could_conceal
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord, Timestamp
@@ -261,18 +261,17 @@ def require_unchanged(definition: Definition, plan: Plan) -> None:
 
 def _describe_plan_changes(definition: Definition, plan: Plan, ignored: Collection[str]) -> str:
     """Describe how `plan` differs from the campaign's plan, apart from `ignored` settings. Empty if they are equal."""
-    recorded = definition.load_plan()
     # Earlier releases recorded the default time limit even if it was open.
     original, current = (
         {**candidate.to_record(), "time_limit_s": candidate.time_limit_s}
-        for candidate in (recorded, adopt_references(plan, recorded))
+        for candidate in (definition.load_plan(), plan)
     )
     if legacy.is_legacy_plan(definition.plan) and current["axes"]["workload"] == [legacy.LEGACY_WORKLOAD]:
         current["axes"]["workload"] = original["axes"]["workload"]
     return "; ".join(
         f"{path} was {before} and is {after}"
         for path, before, after in _diff_settings(original, current)
-        if path.split(".")[0] not in ignored
+        if path.split(".")[0] not in ignored and not could_conceal(path, before, after)
     )
 
 

@@ -138,7 +138,8 @@ def try_command(
             terminal.lines([f"{finding.step:{_NAME_WIDTH}} {mark}{finding.sentence}"])
 
     outcome = _run_steps(test, obstacle, terminal, print_finding)
-    shared = {name: options_table.hide_option(name, getattr(test_options, name)) for name in (*options, "system")}
+    shared = {name: getattr(test_options, name) for name in (*options, "system")}
+    shared |= {"client": test.client, "tuning": test.as_requested.tuning}  # these have no secrets
     words = options_table.to_arguments(shared | {"nodes": len(test.nodes)})
     _print_outcome(outcome, system_class.name, shlex.join(["splitbrain", "run", *words]), terminal)
     raise Exit(_choose_exit_code(outcome.findings))

@@ -15,6 +15,7 @@ import re
 from collections.abc import Iterable, Sequence
 
 from splitbrain.harness.clients.base import split_command
+from splitbrain.harness.nemesis.fault import AT
 from splitbrain.harness.safety.hiding import Replacement, find_option_secrets
 from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.references import REFERENCE, format_reference, join_command
@@ -51,6 +52,12 @@ def conceal_tuning(tuning: str) -> str:
         return _conceal(tuning, value.start(), value.end(), replacements, "tuning")
 
     return re.sub("(?<==)[^,]+", conceal_value, tuning)
+
+
+def conceal_nemesis(nemesis: str) -> str:
+    """Return the value of `--nemesis` with placeholders in its patterns for points, as in the names of the points."""
+    secrets = find_option_secrets()
+    return re.sub(rf"(?<=:{AT}=)(?:/(?:\\.|[^/\\])*/|[^,:]+)", lambda pattern: secrets.hide(pattern[0]), nemesis)
 
 
 def _conceal(text: str, start: int, end: int, replacements: Sequence[Replacement], option: str) -> str:

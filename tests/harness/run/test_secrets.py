@@ -29,7 +29,7 @@ SHELL = {
     "SETTING": f"{MARK}-setting-7391",
 }
 TRACES = (MARK.lower(), "zqseven", base64.b64encode(MARK.encode()).decode().lower())
-RAW_FILES = r"/n1/|/(history\.jsonl|(test|artefact|job|row|campaign)\.json)$|catalogue|/sweeps?/"
+RAW_FILES = r"/n1/|/(history\.jsonl|artefact\.json)$"
 PLAN = """
 time_limit_s = 2
 [axes]
@@ -54,7 +54,8 @@ def search(directory):
     """Return the secrets in each file that is not raw."""
     paths = [path for path in directory.rglob("*") if path.is_file() and not re.search(RAW_FILES, str(path))]
     assert paths
-    return {path: found for path in paths if path.suffix != ".png" and (found := find_secrets(path.read_text()))}
+    texts = {path: path.read_text("latin-1") for path in paths if path.suffix != ".png"}
+    return {path: found for path, text in texts.items() if (found := find_secrets(text))}
 
 
 def run(directory, *arguments, expected=(0,)):
