@@ -11,6 +11,13 @@ _CONTROL = (
 )
 """Characters that move the cursor, end a line, change the text direction, or have no UTF-8 encoding."""
 
+SERVICE_MESSAGE = r"#(?=#\w*\[)"
+"""The first character of `##[error]`, of Azure's `##vso[...]` and of `##teamcity[...]`, which count anywhere."""
+_WORKFLOW_COMMAND = r"(?:\A|(?<=[\r\n]))[^\S\r\n]*(?=::)"
+"""The indentation of GitHub's `::error::`, which counts only at the start of a line."""
+SECTION_MARKER = r"section_(?:start|end)(?=:\d)"
+"""The beginning of GitLab's `section_start:1700000000:name`, which folds the lines that follow."""
+
 _MARKDOWN = r"([\\`*_{}\[\]<>|#~&]|(?<=:)/(?=/)|(?<=www)\.)"
 """Markup such as `*`, and what would make a link: the first slash of `http://a`, and the dot of `www.a`."""
 _NOT_XML = "[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]"
@@ -19,12 +26,18 @@ _PLAIN = r"[A-Za-z0-9 _.:,=%+/@()-]*"
 
 def terminal(text: str) -> str:
     r"""Return the text as one line for a terminal: control characters as `\x1b`, and no CI commands."""
-    escaped = _escape_control(text)
-    # CI runners look for commands in the output: `::error::` at the start of a line, `##[error]` anywhere.
-    stripped = escaped.lstrip()
-    if stripped.startswith("::"):
-        escaped = f"{escaped[: -len(stripped)]}\\{stripped}"
-    return escaped.replace("##[", "#\\#[")
+    return ci_log(_escape_control(text))
+
+
+def ci_log(text: str) -> str:
+    """Return the text, which may have several lines, with a backslash in each command of a CI system."""
+    if "##" in text:
+        text = re.sub(SERVICE_MESSAGE, r"#\\", text)
+    if "::" in text:
+        text = re.sub(_WORKFLOW_COMMAND, r"\g<0>\\", text)
+    if "section_" in text:
+        text = re.sub(SECTION_MARKER, r"\g<0>\\", text)
+    return text
 
 
 def lines(text: str) -> list[str]:
@@ -50,7 +63,7 @@ def xml(text: str) -> str:
 
 def github(text: str) -> str:
     """Return the text as the message of a GitHub workflow command."""
-    return _escape_control(text.replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A"))
+    return terminal(text.replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A"))
 
 
 def github_property(text: str) -> str:

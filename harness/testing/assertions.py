@@ -13,7 +13,7 @@ from splitbrain.checkers.models import Model, claims_linearizability
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.svg.image import render_svg
 from splitbrain.checkers.violation import Violation
-from splitbrain.harness.safety.escape import shell
+from splitbrain.harness.safety.escape import ci_log, shell
 from splitbrain.harness.testing.recorder import Recorder
 
 VIOLATION_ATTRIBUTE = "splitbrain_violation"
@@ -39,16 +39,15 @@ def assert_linearizable(
         name = model if isinstance(model, str) else model.name
         is_about_order = claims_linearizability(result.violation.judge.name if result.violation else name)
         if result.anomaly is not None:
-            error = AssertionError(f"{result.reason}\n{result.anomaly.table()}")
+            message = f"{result.reason}\n{result.anomaly.table()}"
         elif result.violation is None:
             promise = "linearizable" if is_about_order else "valid"
-            error = AssertionError(f"not known to be {promise} as a {name}: {result.reason}")
+            message = f"not known to be {promise} as a {name}: {result.reason}"
         elif not is_about_order:
-            error = AssertionError(f"{result.reason}\n{result.violation.table()}")
+            message = f"{result.reason}\n{result.violation.table()}"
         else:
-            error = AssertionError(
-                f"not linearizable as a {name}: {result.violation.misfit}\n{result.violation.table()}"
-            )
+            message = f"not linearizable as a {name}: {result.violation.misfit}\n{result.violation.table()}"
+        error = AssertionError(ci_log(message))
         vars(error)[VIOLATION_ATTRIBUTE] = result.violation or result.anomaly
         raise error
 

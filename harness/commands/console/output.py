@@ -3,7 +3,7 @@
 Text may come from untrusted files, so it is escaped here, once: no markup, emoji, control character or CI runner
 command gets through. Colours are omitted in a pipe and under NO_COLOR.
 
-Write errors are handled in `streams`.
+`streams` handles write errors, and what other code prints.
 """
 
 from __future__ import annotations
@@ -39,6 +39,8 @@ _COLUMN_GAP = 2
 _SURROGATES = "[\ud800-\udfff]"
 _NOT_PLAIN = "[\x7f-\x9f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb\U000e0000-\U000e007f]"
 _NOT_ASCII = "[^\n -~]"
+_COMMAND_IN_JSON = f"{escape.SERVICE_MESSAGE}|{escape.SECTION_MARKER}"
+"""A backslash would change the value of a string, but an escape of JSON does not."""
 
 Cell = str | tuple[str, ...]
 """One line of text, or several."""
@@ -139,12 +141,14 @@ class Terminal:
         """Print JSON, with escapes for what a terminal or a CI runner would act on or the output cannot encode."""
         encodes_all = (getattr(sys.stdout, "encoding", None) or "utf-8").lower().replace("-", "").startswith("utf")
         text = re.sub(_NOT_PLAIN if encodes_all else _NOT_ASCII, _escape_for_json, document.decode())
-        print(text.replace("##[", "##\\u005b"))
+        print(re.sub(_COMMAND_IN_JSON, _escape_for_json, text))
 
     def runner_commands(self, commands: Sequence[str]) -> None:
         """Print commands for the CI runner that reads the output; the caller has escaped them."""
-        for command in commands:
-            _print(command, stderr=True)
+        # The text stream lets no command through.
+        sys.stderr.flush()
+        sys.stderr.buffer.write("".join(f"{command}\n" for command in commands).encode())
+        sys.stderr.buffer.flush()
 
     def verdict(self, verdict: Verdict, sentence: str) -> None:
         """Print the last line, in the colour of the verdict."""

@@ -1,4 +1,4 @@
-"""Replacements for stdout and stderr whose write errors do not abort the command.
+"""Replacements for stdout and stderr that pass on no command of a CI system, and whose write errors abort nothing.
 
 A pipe may be closed by its reader, a disk may be full, or a descriptor may not be open. Output that cannot be written
 is dropped, so that a run still finishes and saves its results. The error affects the exit code only if the command has
@@ -15,6 +15,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from splitbrain.harness.errors import CRASH, PIPE_CLOSED
+from splitbrain.harness.safety.escape import ci_log
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
@@ -49,6 +50,14 @@ class _TolerantWriter(io.RawIOBase):
             except OSError as error:
                 self.failure = error
         return len(view)
+
+
+class _LogStream(io.TextIOWrapper):
+    """A text stream that may end in the log of a CI job. An adapter or its libraries may print what a node has said."""
+
+    def write(self, text: str, /) -> int:
+        super().write(ci_log(text))
+        return len(text)
 
 
 class Streams:
@@ -98,4 +107,4 @@ def _open_text_stream(descriptor: _TolerantWriter, line_buffering: bool) -> io.T
     """Return a text stream in the encoding of the locale; characters that it lacks are escaped."""
     encoding = getattr(sys.__stdout__ or sys.__stderr__, "encoding", None)
     binary = io.BufferedWriter(descriptor)
-    return io.TextIOWrapper(binary, encoding=encoding, errors="backslashreplace", line_buffering=line_buffering)
+    return _LogStream(binary, encoding=encoding, errors="backslashreplace", line_buffering=line_buffering)

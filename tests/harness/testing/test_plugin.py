@@ -8,8 +8,10 @@ import sys
 
 import pytest
 
+from splitbrain import Operation, assert_linearizable
 from support.processes.preloaded import run_forked
 from support.processes.waiting import eventually
+from support.samples.ci_commands import COMMANDS, find_commands
 
 pytest_plugins = ["pytester"]
 
@@ -70,19 +72,68 @@ def test_a_failing_run_has_its_reports_and_the_output_names_the_page(tried, pyte
     assert page.with_name("report.txt").read_text().splitlines()[-1].startswith("invalid")
 
 
-@pytest.mark.slow
-def test_without_docker_it_is_skipped_with_the_reason(tried):
+@pytest.mark.integration
+def test_a_test_whose_environment_cannot_start_fails(tried):
     result = tried(one('env="docker", seeds=[1]'))
+    result.assert_outcomes(errors=1)
+    result.stdout.fnmatch_lines(["*no Docker Engine answers at unix:///nowhere/*--splitbrain-skip-unavailable*"])
+    assert "During handling" not in result.stdout.str()
+
+
+@pytest.mark.slow
+def test_the_user_may_have_such_a_test_skipped_with_the_reason(tried):
+    result = tried(one('env="docker", seeds=[1]'), "--splitbrain-skip-unavailable")
     result.assert_outcomes(skipped=1)
     result.stdout.fnmatch_lines(["SKIPPED*--env docker: no Docker Engine answers at unix:///nowhere/docker.sock*"])
 
 
 @pytest.mark.slow
-def test_where_docker_is_required_that_is_an_error(tried):
-    result = tried(one('env="docker", seeds=[1]'), "--require-docker")
+def test_the_user_may_still_require_docker(tried):
+    result = tried(one('env="docker", seeds=[1]'), "--splitbrain-skip-unavailable", "--require-docker")
     result.assert_outcomes(errors=1)
-    result.stdout.fnmatch_lines(["*--require-docker: --env docker: no Docker Engine answers*"])
-    assert "During handling" not in result.stdout.str()
+
+
+_TESTS_THAT_QUOTE_THE_SYSTEM = """
+from splitbrain import Operation, assert_linearizable, check
+
+@pytest.fixture
+def history():
+    said = open("said.txt", newline="").read()
+    print(said)
+    return [Operation(process=1, f="read", result=line, call_time=0, return_time=1) for line in said.split("\\n")][1:2]
+
+def test_assertion(history):
+    assert_linearizable(history)
+
+def test_comparison(history):
+    assert check(history, "register").reason == history[0].result
+
+def test_message(history):
+    pytest.fail(open("said.txt", newline="").read(), pytrace=False)
+
+def test_expected_failure(history):
+    pytest.xfail(open("said.txt", newline="").read())
+
+def test_captured_output(history):
+    pass
+"""
+
+
+@pytest.mark.integration
+def test_no_text_of_the_system_is_a_command_for_ci(tried, pytester, monkeypatch):
+    monkeypatch.setenv("CI", "true")  # pytest then prints whole messages in its summary
+    (pytester.path / "said.txt").write_text("\n".join(COMMANDS))
+    result = tried(_TESTS_THAT_QUOTE_THE_SYSTEM, "-rA", "--showlocals", "-vv")
+    result.assert_outcomes(failed=3, xfailed=1, passed=1)
+    assert result.stdout.str().count("planted") > 5 * len(COMMANDS)
+    assert find_commands(result.stdout.str()) == []
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_the_message_of_an_assertion_is_no_command_under_any_test_runner(command):
+    with pytest.raises(AssertionError, match="planted") as failure:
+        assert_linearizable([Operation(process=1, f="read", result=command, call_time=0, return_time=1)])
+    assert find_commands(str(failure.value)) == []
 
 
 @pytest.mark.slow

@@ -16,6 +16,8 @@ import pytest
 
 from splitbrain.harness.commands.console.output import Terminal
 from support.plugins.sweeps import sweep
+from support.processes.preloaded import run_forked
+from support.samples.ci_commands import COMMANDS, find_commands
 
 DEADLINE_S = 60.0
 HOSTILE = [
@@ -28,6 +30,9 @@ HOSTILE = [
     "::error::told to the runner",
     "  ::set-output name=x::y",
     "##[error]told to the runner",
+    "to Azure ##vso[task.setvariable variable=a]b",
+    "to TeamCity ###teamcity[buildStatus status='SUCCESS']",
+    "to GitLab section_start:1700000000:name",
     "\u202eright to left",
     "nul\x00byte",
     "[bold]markup[/bold] :smile: kill:one [link=https://example.org]",
@@ -39,7 +44,7 @@ CONTROL = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\ud80
 
 def harmless(printed: str, lines: int | None = None) -> None:
     assert CONTROL.search(printed) is None, repr(printed)
-    assert not [line for line in printed.split("\n") if line.lstrip().startswith("::") or "##[" in line], repr(printed)
+    assert find_commands(printed) == []
     if lines is not None:
         assert printed.count("\n") == lines, repr(printed)
 
@@ -51,7 +56,7 @@ def test_text_is_printed_as_one_harmless_line(text: str, capsys: pytest.CaptureF
         show(text)
         printed = capsys.readouterr()
         harmless(printed.out + printed.err, 1)
-        if text.isprintable() and "::" not in text and "##[" not in text:
+        if text.isprintable() and not find_commands(text):
             assert text in printed.out + printed.err
     terminal.table(["name", "why"], [[text, text]], whole=["name"])
     harmless(capsys.readouterr().out, 2)
@@ -63,6 +68,15 @@ def test_json_is_equal_and_harmless(text: str, capsys: pytest.CaptureFixture[str
     printed = capsys.readouterr().out
     assert json.loads(printed) == {text: [text]}
     harmless(printed, 1)
+
+
+@pytest.mark.integration
+def test_what_an_adapter_or_its_libraries_print_is_no_command(tmp_path: Path) -> None:
+    said = "\n".join(COMMANDS)
+    (tmp_path / "kv.py").write_text(f"import logging\nprint({said!r})\nlogging.getLogger().error({said!r})\n")
+    done = run_forked("run", "--system", "kv.py", cwd=tmp_path)
+    for printed in (done.stdout, done.stderr):
+        assert (printed.count("planted"), find_commands(printed)) == (len(COMMANDS), [])
 
 
 def test_a_table_in_a_pipe_has_a_line_a_row_and_everything_in_it(capsys: pytest.CaptureFixture[str]) -> None:
