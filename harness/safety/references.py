@@ -12,7 +12,6 @@ import sys
 from collections.abc import Iterable
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.safety.escape import short
 
 REFERENCE = r"\{env:([A-Za-z_][A-Za-z0-9_]*)\}"
 """The syntax is that of tox. Unlike `$NAME`, it means nothing to a shell, which the command of a client may start."""
@@ -43,7 +42,7 @@ def read_variables(text: str) -> dict[str, str]:
 
     Raises `UsageError` if a variable is not set, and nobody can be asked.
     """
-    return {name: _read_variable(name, text) for name in re.findall(REFERENCE, text)}
+    return {name: _read_variable(name) for name in re.findall(REFERENCE, text)}
 
 
 def expand(text: str) -> str:
@@ -66,13 +65,13 @@ def expand_set_variables(text: str) -> str:
     return re.sub(REFERENCE, lambda reference: os.environ.get(reference[1], reference[0]), text)
 
 
-def _read_variable(name: str, text: str) -> str:
+def _read_variable(name: str) -> str:
     if name in os.environ:
         return os.environ[name]
     if not (sys.stdin and sys.stdin.isatty() and sys.stderr.isatty()):
-        raise UsageError(f"the variable {name} is not set; set it to the value for `{short(text)}`")
+        raise UsageError(f"--client or --tuning takes a value from the variable {name}, which is not set; set it")
     from getpass import getpass
 
     # The processes that this one starts must not ask again.
-    os.environ[name] = getpass(f"The value for `{short(text)}`: ")
+    os.environ[name] = getpass(f"The value of {name}, for --client or --tuning: ")
     return os.environ[name]
