@@ -111,8 +111,7 @@ wheel: ## build dist/*.whl, and remove older ones
 clean: ## remove what make made, and the images; run directories and the record of failed tests stay
 	rm -rf $(VENV) dist build src/splitbrain/compiled .mypy_cache .ruff_cache .pytest_cache .hypothesis
 	find . -name __pycache__ -prune -exec rm -rf {} +
-	@! docker version >/dev/null 2>&1 \
-	  || docker images --quiet --filter label=splitbrain.image | sort -u | xargs -r docker rmi --force
+	scripts/remove-images
 
 $(SETUP): requirements.lock pyproject.toml scripts/system-packages scripts/venv
 	scripts/system-packages

@@ -153,7 +153,8 @@ def save(path: Path, content: object) -> None:
 def replace_file(path: Path, content: bytes) -> None:
     """Write a file atomically, replacing whatever has that name; a link is replaced, not followed."""
     temporary = path.with_name(path.name + TEMPORARY)
-    temporary.unlink(missing_ok=True)
+    if os.path.lexists(temporary):  # a killed writer may have left it, but it may also be the user's file
+        temporary = path.with_name(f"{path.name}.{os.urandom(8).hex()}{TEMPORARY}")
     try:
         with temporary.open("xb") as file:
             file.write(content)

@@ -1,7 +1,10 @@
 """Temporary directories that are removed even if their owner was killed.
 
+A name proves nothing, so each directory has a mark: a file that holds the directory's name and inode number. A copy of
+the directory has another inode, and a directory that the user has renamed to keep it has another name.
+
 The owner holds a lock on its directory (flock), which the kernel releases however the owner dies. Any process that can
-take the lock may remove the directory. Process ids are not used, because they mean nothing across namespaces.
+take the lock may remove a marked directory. Process ids are not used, because they mean nothing across namespaces.
 """
 
 from __future__ import annotations
@@ -18,8 +21,7 @@ from splitbrain.harness.environments.local.users import restore_ownership
 
 MEMORY_DIRECTORY = "/dev/shm"
 
-_KINDS = ("base", "local", "scratch", "sim", "worker")
-"""Only the directories `splitbrain-KIND-*` are locked. One with another name may be in use, or be the user's."""
+_MARK = ".splitbrain-owner"
 
 
 class ScratchDirectory:
@@ -29,11 +31,16 @@ class ScratchDirectory:
         self.path = Path(tempfile.mkdtemp(prefix=prefix, dir=parent or _parent_directory()))
         self._descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         fcntl.flock(self._descriptor, fcntl.LOCK_EX)
+        try:
+            (self.path / _MARK).write_bytes(_identify(self.path))  # only now, or the directory would seem abandoned
+        except OSError:
+            self.remove()
+            raise
 
     def remove(self) -> None:
         """Remove the directory and everything in it. Raises OSError if that fails."""
         try:
-            shutil.rmtree(self.path)
+            _remove_directory(self.path)
         finally:
             os.close(self._descriptor)
 
@@ -44,7 +51,7 @@ def scratch_directory() -> Iterator[Path]:
     scratch = ScratchDirectory("splitbrain-scratch-", tempfile.gettempdir())
     try:
         path = scratch.path / "files"
-        path.mkdir()  # an empty directory never counts as abandoned
+        path.mkdir()
         yield path
     finally:
         with suppress(OSError):  # `heal` tries again
@@ -54,12 +61,12 @@ def scratch_directory() -> Iterator[Path]:
 def remove_all_abandoned(say: Callable[[str], None]) -> bool:
     """Remove the directories of every kind whose owners have died, and report each. Return whether none is left."""
     parents = {_parent_directory(), tempfile.gettempdir(), MEMORY_DIRECTORY}
-    outcomes = [remove_abandoned(f"splitbrain-{kind}-", say, parent) for parent in parents for kind in _KINDS]
+    outcomes = [remove_abandoned("splitbrain-", say, parent) for parent in parents]
     return all(outcomes)
 
 
 def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None, parent: str | None = None) -> bool:
-    """Remove this user's directories whose owners have died, and report each. Return whether none is left.
+    """Remove this user's marked directories whose owners have died, and report each. Return whether none is left.
 
     One that cannot be removed stays for a later call: a child of its owner may still write there.
     """
@@ -76,24 +83,45 @@ def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None
 
 
 def _remove_if_abandoned(path: Path) -> bool:
-    """Remove the directory if it is this user's, is not locked and is not empty. Return whether it was removed."""
+    """Remove the directory if it is this user's, is marked and is not locked. Return whether it was removed."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     except OSError:  # gone already, not a directory, or not readable for us
         return False
     try:
-        if os.fstat(descriptor).st_uid != os.geteuid():
+        if os.fstat(descriptor).st_uid != os.geteuid() or not _is_marked(path):
             return False
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if not any(path.iterdir()):  # perhaps just created and not locked yet
-            return False
         restore_ownership([str(path)])
-        shutil.rmtree(path)
+        _remove_directory(path)
     except BlockingIOError:  # its owner is alive
         return False
     finally:
         os.close(descriptor)
     return True
+
+
+def _identify(directory: Path) -> bytes:
+    return os.fsencode(f"{directory.name} {directory.lstat().st_ino}\n")
+
+
+def _is_marked(directory: Path) -> bool:
+    mark = directory / _MARK
+    try:
+        return mark.is_file() and mark.read_bytes() == _identify(directory)
+    except OSError:
+        return False
+
+
+def _remove_directory(directory: Path) -> None:
+    """Remove the mark last, so that a later call may finish a removal that has failed or was interrupted."""
+    for path in directory.iterdir():
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        elif path.name != _MARK:
+            path.unlink()
+    (directory / _MARK).unlink(missing_ok=True)
+    directory.rmdir()
 
 
 def _parent_directory() -> str:

@@ -1,7 +1,8 @@
 """The cache of downloaded packages and booted images.
 
 An entry is a directory that appears atomically, with a checksum of its files. If they no longer match it, as after a
-power failure or a partial clean-up, the entry is built again.
+power failure or a partial clean-up, the entry is built again. An entry also has a mark with its name, so that a copy or
+another directory of the user is never evicted.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import Say
 
 _CHECKSUM = "checksum"
+_MARK = ".splitbrain-owner"
 _BLOCK_BYTES = 1 << 20
 
 
@@ -46,6 +48,18 @@ def ensure_cached(
     return path
 
 
+def list_entries(pattern: str) -> list[Path]:
+    """Return the entries whose names match the pattern, and that splitbrain has built under those names."""
+    return [path for path in cache_directory().glob(pattern) if _is_marked(path)]
+
+
+def _is_marked(entry: Path) -> bool:
+    try:
+        return not entry.is_symlink() and (entry / _MARK).read_bytes() == os.fsencode(entry.name)
+    except OSError:
+        return False
+
+
 def _build_entry(path: Path, build: Callable[[Path], None], say: Say) -> None:
     if os.path.lexists(path):
         say(f"{path} is damaged or incomplete, so it is built again")
@@ -56,6 +70,7 @@ def _build_entry(path: Path, build: Callable[[Path], None], say: Say) -> None:
     try:
         draft.mkdir()
         build(draft)
+        (draft / _MARK).write_text(path.name, encoding="utf-8")
         (draft / _CHECKSUM).write_bytes(_compute_checksum(draft))
         draft.rename(path)
     finally:

@@ -15,7 +15,7 @@ from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import Say
 from splitbrain.harness.vm import machine, mailbox, tools
-from splitbrain.harness.vm.cache import ensure_cached
+from splitbrain.harness.vm.cache import ensure_cached, list_entries
 from splitbrain.harness.vm.imports import find_interpreter
 from splitbrain.harness.vm.modules import read_modules
 from splitbrain.harness.vm.needs import Needs
@@ -132,7 +132,7 @@ def _build(needs: Needs, kernel: Path, image: Path, say: Say) -> None:
 
 def _evict_old_images(draft: Path) -> None:
     """Delete the least recently used images, so that the cache has room for the one that is being built."""
-    oldest_first = sorted(draft.parent.glob("image-*"), key=os.path.getmtime)
+    oldest_first = sorted(list_entries("image-*"), key=os.path.getmtime)
     kept_count = _KEPT_IMAGES - 1
     for old in oldest_first[:-kept_count]:
         hidden = old.rename(draft / "old")  # so that no run finds a half-deleted image

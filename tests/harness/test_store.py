@@ -197,3 +197,12 @@ def test_a_chosen_directory_that_cannot_be_written_is_one_line(tmp_path):
     (tmp_path / "file").write_text("not a directory")
     with pytest.raises(UsageError, match="name a writable directory"):
         claim_directory(tmp_path, tmp_path / "file" / "run")
+
+
+def test_saving_a_file_leaves_the_users_draft_of_it_alone(tmp_path):
+    (tmp_path / "baseline.json.new").write_text("mine")
+    save(tmp_path / "baseline.json", [])
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {
+        "baseline.json": "[]\n",
+        "baseline.json.new": "mine",
+    }

@@ -18,6 +18,7 @@ from splitbrain.harness.commands.container.client import ProgramFailure, docker,
 from splitbrain.harness.commands.container.launch import read_output
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE, BOOTSTRAPPED_IMAGE, PYTHON_IMAGE
 from splitbrain.harness.environments.docker.node_image import Context, archive_context, context_digest
+from splitbrain.harness.environments.docker.tags import TAG_LABEL
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.safety.escape import short
 
@@ -98,6 +99,7 @@ def _describe_python(image: str, base: str) -> packages.Interpreter:
 def _build(context: Context, arguments: Mapping[str, str], tag: str, stage: str, say: Say) -> None:
     """Build one stage of the Dockerfile. If that fails, print the end of its log, and raise `UsageError`."""
     options = [f"--build-arg={name}={value}" for name, value in arguments.items()]
+    options.append(f"--label={TAG_LABEL}={tag}")
     command = ["docker", "build", "--force-rm", "--target", stage, "--tag", tag, *options, "-"]
     with tempfile.TemporaryFile() as archive:
         archive.write(archive_context(context))
@@ -118,9 +120,15 @@ def _remove_superseded(tag: str, say: Say) -> None:
         old_tag = f"{NAME}:{digest}"
         with suppress(ProgramFailure, ValueError):  # a container uses it, or its time has another format
             age = datetime.now(UTC) - datetime.strptime(" ".join(created[:3]), "%Y-%m-%d %H:%M:%S %z")
-            if old_tag != tag and age > _RETENTION:
+            if old_tag != tag and age > _RETENTION and _is_own_tag(old_tag):
                 docker("image", "rm", old_tag)
                 say(f"removed the superseded image {old_tag}")
+
+
+def _is_own_tag(tag: str) -> bool:
+    """Return whether splitbrain has built the image for this tag; see `docker.tags`."""
+    label = '{{index .Config.Labels "' + TAG_LABEL + '"}}'
+    return docker("image", "inspect", "--format", label, "--", tag) == tag
 
 
 def _read_build_file(name: str) -> bytes:

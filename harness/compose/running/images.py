@@ -26,6 +26,7 @@ from splitbrain.harness.environments.docker.base_image import has_containerd_sto
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import remove_unfinished
 from splitbrain.harness.environments.docker.resources import LABEL, remove_container
+from splitbrain.harness.environments.docker.tags import TAG_LABEL
 from splitbrain.harness.environments.real.tasks import report_progress
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.libraries import require_supported
@@ -261,7 +262,9 @@ def _describe_build(service: Model) -> Model:
         described["platform"] = service["platform"]
 
     checksum = sha256(json.dumps(described, sort_keys=True).encode()).hexdigest()[:12]
-    return {**described, "image": f"{_NAME}:{checksum}"}
+    tag = f"{_NAME}:{checksum}"
+    build["labels"][TAG_LABEL] = tag
+    return {**described, "image": tag}
 
 
 async def _build_once(
@@ -302,11 +305,13 @@ def _keep_image(client: DockerClient, tag: str) -> str:
 
 
 def _remove_kept_tags(client: DockerClient, before_day: int) -> None:
+    """Remove the old tags of `_keep_image`. Such a tag is its own mark, because it holds the id of its image."""
     from docker.errors import APIError
 
-    tags = [tag for image in client.api.images(name=_NAME) for tag in image["RepoTags"] or ()]
-    for tag in tags:
-        day = re.search(r":kept-(\d+)-", tag)
-        if day and int(day[1]) < before_day:
-            with suppress(APIError):  # it is in use, or another harness was faster
-                client.api.remove_image(tag)
+    for image in client.api.images(name=_NAME):
+        own_tag = rf"{_NAME}:kept-(\d+)-{image['Id'][-12:]}"
+        for tag in image["RepoTags"] or ():
+            day = re.fullmatch(own_tag, tag)
+            if day and int(day[1]) < before_day:
+                with suppress(APIError):  # it is in use, or another harness was faster
+                    client.api.remove_image(tag)

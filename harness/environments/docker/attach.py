@@ -149,15 +149,20 @@ def restore(
     """Undo the faults in container `name`, remove its sidecar `agent`, and return a line for each change.
 
     A paused container is resumed. One that `was_stopped` by the run is started, and so is one that SIGKILL ended,
-    unless it ran out of memory. None of this happens while another run's agent is beside it. Raises OSError if the
-    chains with `prefix` cannot be removed.
+    unless it ran out of memory. None of this happens while another run's agent is beside it, or if another container
+    has taken the name. Raises OSError if the chains with `prefix` cannot be removed.
 
     Commands of `node.run` whose mark begins with `mark` are killed, unless it is None.
     """
     from docker.errors import APIError, NotFound
 
-    changes = []
+    changes: list[str] = []
+    target_id = None
     with suppress(NotFound):  # it was never created, or has been removed before
+        labels = client.api.inspect_container(agent)["Config"]["Labels"] or {}
+        target_id = labels.get(_TARGET_LABEL)
+        if target_id is None:  # the container only has the name of our sidecar
+            return changes
         if containers.inspect_state(client, agent).pid:
             code, output = client.containers.get(agent).exec_run(
                 ["python3", "-P", "-c", _REMOVE_FILTERS_SCRIPT, prefix]
@@ -170,9 +175,12 @@ def restore(
         remove_container(client, agent)
         changes.append(f"removed {agent}")
     try:
-        state: dict[str, Any] = client.api.inspect_container(name)["State"]
+        details: dict[str, Any] = client.api.inspect_container(name)
     except NotFound:
         return changes
+    if target_id not in (None, details["Id"]):
+        return changes
+    state = details["State"]
     if list_other_agents(client, name, agent):  # then the other run is responsible for its state
         return changes
     if state["Paused"]:

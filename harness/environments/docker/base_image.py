@@ -18,6 +18,7 @@ from splitbrain.harness.agent.deadline import scale_to_load
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.logins import LoginFailure, find_login
 from splitbrain.harness.environments.docker.resources import LABEL
+from splitbrain.harness.environments.docker.tags import TAG_LABEL
 from splitbrain.harness.environments.real.tasks import report_progress, run_program
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -174,6 +175,5 @@ async def _build_debian_archive(directory: Path) -> Path:
 def _import_archive(client: DockerClient, archive: Path) -> None:
     """Import a tar archive of a root file system as the image `BOOTSTRAPPED_IMAGE`."""
     repository, _, tag = BOOTSTRAPPED_IMAGE.partition(":")
-    client.api.import_image_from_file(
-        str(archive), repository=repository, tag=tag, changes=[f"LABEL {LABEL}.image=base"]
-    )
+    labels = f"LABEL {LABEL}.image=base {TAG_LABEL}={BOOTSTRAPPED_IMAGE}"
+    client.api.import_image_from_file(str(archive), repository=repository, tag=tag, changes=[labels])

@@ -21,6 +21,7 @@ from splitbrain.harness.environments.docker.base_image import ensure_base_image,
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.logins import forget_logins
 from splitbrain.harness.environments.docker.resources import RUN_LABEL, Owner
+from splitbrain.harness.environments.docker.tags import TAG_LABEL, find_own_tag
 from splitbrain.harness.environments.real.packages import fetch_msgspec, msgspec_requirement, node_sources
 from splitbrain.harness.environments.real.tasks import report_progress
 
@@ -110,6 +111,7 @@ async def _build(engine: DockerEngine, context: Context, arguments: dict[str, st
                 buildargs=arguments,
                 target=target,
                 tag=tag,
+                labels={TAG_LABEL: tag},
                 rm=True,
                 forcerm=True,
             )
@@ -134,7 +136,7 @@ def remove_unfinished(client: DockerClient, output: str) -> None:
 
 
 def remove_superseded(client: DockerClient, tag: str, before_s: float) -> list[str]:
-    """Remove node images created before that time, except `tag` and those in use, and return their tags.
+    """Remove our node images created before that time, except `tag` and those in use, and return their tags.
 
     Recent ones stay, because another checkout may be about to start containers from its own.
     """
@@ -142,13 +144,11 @@ def remove_superseded(client: DockerClient, tag: str, before_s: float) -> list[s
 
     removed = []
     for image in client.api.images(name=NAME):
-        for old_tag in image["RepoTags"] or []:
-            if old_tag == tag or image["Created"] >= before_s:
-                continue
-            try:
-                client.api.remove_image(old_tag)
-            except APIError:  # in use by a container, or just removed by another harness
-                continue
+        old_tag = find_own_tag(image)
+        if old_tag is None or old_tag == tag or image["Created"] >= before_s:
+            continue
+        with suppress(APIError):  # in use by a container, or just removed by another harness
+            client.api.remove_image(old_tag)
             removed.append(old_tag)
     return removed
 

@@ -2,9 +2,8 @@
 
 See `engine` for threads and deadlines, and `environment` for how a run uses its containers.
 
-Everything created here is labelled with its run and its owner, and found by label only.
-
-Each resource is labelled with the harness process that created it.
+Everything created here is labelled with its run and with the harness process that created it, and is found by label
+only. A label that a container has merely inherited from its image does not count.
 
 A process id is not enough: ids are reused, and restart after a boot and in each PID namespace, such as a container's.
 Together with the start time, the namespace and the boot id it is unique on its host. A process in another namespace is
@@ -122,8 +121,11 @@ def try_create_network(client: DockerClient, run: str, subnet: IPv4Network, gate
     from docker.types import IPAMConfig, IPAMPool
 
     ipam = IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet), gateway=gateway)])
+    # An internal network cannot publish ports. Without masquerading, other networks still cannot answer the nodes.
+    options = None if internal else {"com.docker.network.bridge.enable_ip_masquerade": "false"}
+    labels = run_labels(run)
     try:
-        client.networks.create(run, driver="bridge", internal=internal, labels=run_labels(run), ipam=ipam)
+        client.networks.create(run, driver="bridge", internal=internal, labels=labels, ipam=ipam, options=options)
     except APIError as error:
         if not any(phrase in str(error) for phrase in _SUBNET_IN_USE_ERRORS):
             raise
@@ -202,7 +204,23 @@ def published_port(client: DockerClient, container: str, port: int) -> int:
 
 def list_containers(client: DockerClient, run: str) -> list[str]:
     """Return the ids of the run's containers, running or not."""
-    return [resource["Id"] for resource in client.api.containers(all=True, filters=_run_filter(run))]
+    labelled = client.api.containers(all=True, filters=_run_filter(run))
+    return [container["Id"] for container in labelled if _has_own_label(client, container)]
+
+
+def _has_own_label(client: DockerClient, container: Mapping[str, Any]) -> bool:
+    """Return whether a run has labelled the container itself.
+
+    `docker commit` copies the labels of a node to an image, from which the user's own containers inherit them.
+    """
+    from docker.errors import NotFound
+
+    run = container["Labels"][RUN_LABEL]
+    try:
+        inherited = client.images.get(container["ImageID"]).labels
+    except NotFound:  # containerd deletes an image that loses its tag, but no container inherits a name
+        return any(name.startswith(f"/{run}") for name in container["Names"])
+    return bool(inherited.get(RUN_LABEL) != run)
 
 
 def list_networks(client: DockerClient, run: str) -> list[str]:

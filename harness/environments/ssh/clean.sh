@@ -4,7 +4,7 @@
 #   sh -s DIRECTORY PREFIX <clean.sh
 #
 # DIRECTORY is the run's own, and PREFIX the beginning of its iptables chains. The script needs none of the uploaded
-# files, works whatever is missing, and touches nothing else. A second call prints nothing.
+# files, works whatever is missing, and touches nothing else. A second call removes nothing.
 set -eu
 PATH=$PATH:/usr/sbin:/sbin
 directory=$1 prefix=$2
@@ -27,6 +27,13 @@ SB-????????-) ;;
     exit 64
     ;;
 esac
+
+# A name proves nothing. The run has marked its directory with the name and the inode number, which a copy does not keep.
+mark=.splitbrain-owner
+is_marked() {
+    [ ! -L "$directory" ] && [ -f "$directory/$mark" ] || return 1
+    [ "$(cat "$directory/$mark")" = "$(cd "$directory" && echo "${directory##*/}" $(ls -di .))" ]
+}
 
 # Print field N of /proc/PID/stat, counted after the command's name, which may contain anything; the state is field 1.
 stat() {
@@ -53,9 +60,11 @@ descendants() {
 run_processes() {
     for file in $(grep -lsF "SPLITBRAIN_DIRECTORY=$directory" /proc/[0-9]*/environ || true); do
         pid=${file#/proc/} && pid=${pid%/environ}
+        # The first search also finds longer names and values.
+        tr '\0' '\n' 2>/dev/null <"$file" | grep -qxF "SPLITBRAIN_DIRECTORY=$directory" || continue
         is_alive "$pid" && echo "$pid"
     done
-    [ -d "$directory" ] || return 0
+    is_marked || return 0
     find "$directory" -name '*.pid' | while read -r file; do
         read -r pid started <"$file" || continue
         [ "$(stat "$pid" 20)" = "$started" ] && is_alive "$pid" || continue
@@ -119,7 +128,7 @@ remove_chains() {
 
 # Restore the initial state of the services that the run started, stopped or paused. DIRECTORY has a file for each.
 restore_services() {
-    [ -d "$directory" ] || return 0
+    is_marked || return 0
     find "$directory" -name found.service | while read -r file; do
         read -r verb unit <"$file" || continue
         systemctl kill --signal=CONT "$unit" 2>/dev/null || true
@@ -135,14 +144,23 @@ restore_services() {
     done
 }
 
+# A mount that stayed would lead the removal to files that are not ours. The kernel lists real paths, with octal escapes.
 unmount_all() {
-    cut -d ' ' -f 2 /proc/self/mounts | sort -r | while read -r mount; do
-        case $mount in "$directory"/*) umount "$mount" && echo "unmounted $mount" || exit 1 ;; esac
+    is_marked || return 0
+    real_directory=$(cd "$directory" && pwd -P)
+    cut -d ' ' -f 2 /proc/self/mounts | sort -r | while read -r escaped; do
+        mount=$(printf %b "$(printf %s "$escaped" | sed 's/\\/\\0/g')")
+        case $mount in "$real_directory"/*) umount "$mount" && echo "unmounted $mount" || exit 1 ;; esac
     done
 }
 
 remove_directory() {
-    [ -d "$directory" ] && [ ! -L "$directory" ] || return 0
+    if ! is_marked; then
+        [ ! -e "$directory" ] || echo "left $directory, which splitbrain has not marked as its own"
+        return 0
+    fi
+    # The mark goes last, so that the next attempt may finish a removal that has failed.
+    find "$directory" -mindepth 1 -maxdepth 1 ! -name "$mark" -exec rm -rf -- {} +
     rm -rf -- "$directory"
     echo "removed $directory"
 }

@@ -1,6 +1,7 @@
 """What is installed on a machine for a run, and how all of it is removed again.
 
     /var/tmp/splitbrain-1a2b3c4d/        (or in the machine's $TMPDIR) mode 0700, owned by the ssh user
+        .splitbrain-owner                the directory's name and inode number, without which it is never removed
         venv/                            the machine's python3 with raft_impl, the agent and msgspec
         nodes/n1/                        data, log and trace of a node; owned by root
 
@@ -28,6 +29,11 @@ _QUERY_PYTHON_SCRIPT = """
 command -v python3 >/dev/null || exit 0
 exec python3 -c 'import sys, sysconfig
 print(*sys.version_info[:2], sysconfig.get_config_var("SOABI"), sys.executable)'
+"""
+_CREATE_DIRECTORY_SCRIPT = """
+mkdir -m 0700 -- "$1"
+cd "$1"
+echo "${1##*/}" $(ls -di .) >.splitbrain-owner || { rm -f .splitbrain-owner; rmdir -- "$1"; exit 1; }
 """
 _CREATE_VENV_SCRIPT = """
 "$1" -c 'import venv' 2>/dev/null || exit 0
@@ -66,9 +72,14 @@ async def install(connection: SshConnection, directory: str) -> None:
     """
     abi, python = await _query_python(connection)
     files = await package_files(abi)
-    await connection.run("mkdir", "-m", "0700", "--", directory)
+    await create_directory(connection, directory)
     await connection.upload(files, await _make_venv(connection, python, directory), python)
     await connection.run(*mark_command(directory, interpreter(directory), "-P", "-c", _IMPORT_CHECK), as_root=True)
+
+
+async def create_directory(connection: SshConnection, directory: str) -> None:
+    """Create the run's directory with the mark that `clean` requires. Raises `EnvironmentFailure` if it exists."""
+    await connection.run("sh", "-euc", _CREATE_DIRECTORY_SCRIPT, "sh", directory)
 
 
 async def _make_venv(connection: SshConnection, python: str, directory: str) -> str:

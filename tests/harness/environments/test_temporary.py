@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
 import signal
 import subprocess
@@ -59,8 +60,26 @@ def test_a_directory_is_removed_only_after_its_owner_has_died() -> None:
     assert not path.exists()
 
 
-def test_an_empty_directory_is_kept_because_it_may_be_new(tmp_path: Path) -> None:
-    (tmp_path / f"{PREFIX}new").mkdir()
+def abandon(prefix: str = PREFIX) -> Path:
+    """Return a scratch directory with a subdirectory, as its owner would leave it if it were killed."""
+    scratch = ScratchDirectory(prefix)
+    (scratch.path / "run").mkdir()
+    os.close(scratch._descriptor)
+    return scratch.path
+
+
+@pytest.mark.parametrize("kind", ["base", "local", "scratch", "sim", "worker"])
+def test_a_directory_that_only_has_our_name_is_kept(tmp_path: Path, kind: str) -> None:
+    notes = tmp_path / f"splitbrain-{kind}-results" / "notes"
+    notes.mkdir(parents=True)
+    assert remove_all_abandoned(print)
+    assert notes.exists()
+
+
+def test_our_directory_is_kept_once_renamed_and_so_is_a_copy_under_its_old_name() -> None:
+    path = abandon()
+    renamed = path.rename(f"{path}-kept")
+    shutil.copytree(renamed, path)
     assert removed() == []
 
 
@@ -81,13 +100,11 @@ def test_an_owner_can_remove_its_directory() -> None:
 
 
 def test_a_directory_that_cannot_be_removed_is_named_and_left_for_later(tmp_path, monkeypatch) -> None:
-    busy, idle = (tmp_path / f"splitbrain-worker-{name}" for name in ("busy", "idle"))
-    for path in (busy, idle):
-        (path / "run").mkdir(parents=True)
+    busy, idle = abandon("splitbrain-worker-"), abandon("splitbrain-worker-")
     rmtree = shutil.rmtree
 
     def remove_unless_busy(path):
-        if path == busy:
+        if path.parent == busy:
             raise OSError(errno.ENOTEMPTY, "Directory not empty")
         rmtree(path)
 

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.vm.cache import cache_directory, ensure_cached
+from splitbrain.harness.vm.cache import cache_directory, ensure_cached, list_entries
 
 
 @pytest.fixture(autouse=True)
@@ -57,3 +57,10 @@ def test_a_failed_build_frees_its_space(error, raised):
     with pytest.raises(raised):
         ensure_cached("image", fail, print)
     assert [path.name for path in cache_directory().iterdir()] == ["lock"]
+
+
+def test_only_entries_that_were_built_under_their_names_can_be_evicted():
+    entry = ensure_cached("image-1", fill, print)
+    shutil.copytree(entry, entry.with_name("image-copy"))
+    entry.with_name("image-mine").mkdir()
+    assert list_entries("image-*") == [entry]

@@ -52,6 +52,8 @@ def systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 def directory(tmp_path: Path) -> Path:
     """Return a directory in which the clean-up script believes."""
     made = tmp_path / "splitbrain-12345678" / "nodes" / "n1"
+    create = ["sh", "-euc", installation._CREATE_DIRECTORY_SCRIPT, "sh", made.parents[1]]
+    subprocess.run(create, check=True, timeout=DEADLINE_S)
     made.mkdir(parents=True)
     return made
 

@@ -15,6 +15,7 @@ import pytest
 from docker.errors import APIError
 
 from splitbrain.harness.environments.docker.node_image import archive_context, context_digest, remove_superseded
+from splitbrain.harness.environments.docker.tags import TAG_LABEL
 from splitbrain.harness.environments.real.packages import fetch_msgspec, node_sources
 from support import ROOT
 
@@ -87,8 +88,10 @@ class Images:
 
     def images(self, name: str) -> list[dict[str, object]]:
         assert name == "splitbrain-node"
-        named: list[dict[str, object]] = [{"RepoTags": [tag], "Created": made} for tag, made in self.made_s.items()]
-        return [*named, {"RepoTags": None, "Created": 10}]
+        ours = [([tag, f"{tag}-backup"], {TAG_LABEL: tag}, made) for tag, made in self.made_s.items()]
+        built_on_ours = ["splitbrain-node:child"], {TAG_LABEL: "splitbrain-node:old"}, 10
+        others = [built_on_ours, (["splitbrain-node:mine"], None, 10), (None, None, 10)]
+        return [{"RepoTags": tags, "Labels": labels, "Created": made} for tags, labels, made in [*ours, *others]]
 
     def remove_image(self, tag: str) -> None:
         if tag == "splitbrain-node:used":
@@ -96,7 +99,7 @@ class Images:
         del self.made_s[tag]
 
 
-def test_old_unused_images_are_removed() -> None:
+def test_old_unused_images_are_removed_but_no_tag_of_the_user() -> None:
     images = Images()
     assert remove_superseded(images, "splitbrain-node:now", before_s=50) == ["splitbrain-node:old"]
     assert remove_superseded(images, "splitbrain-node:new", before_s=99) == []

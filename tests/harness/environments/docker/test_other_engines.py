@@ -41,8 +41,11 @@ def test_a_rebuild_changes_the_content_only_with_the_layers_or_the_settings(cont
 
 def test_a_built_image_gets_a_tag_that_no_other_build_takes_and_old_ones_lose_it(containerd):
     today = int(time.time() // 86_400)
-    tags = ["splitbrain-compose:0123", *(f"splitbrain-compose:kept-{today - age}-a" for age in (1, 30))]
-    containerd.images.get.return_value.id, containerd.api.images.return_value = "sha256:abc", [{"RepoTags": tags}]
+    tags = ["splitbrain-compose:0123", *(f"splitbrain-compose:kept-{today - age}-0123456789ab" for age in (1, 30))]
+    containerd.api.images.return_value = [
+        {"Id": "sha256:0123456789ab", "RepoTags": [*tags, "splitbrain-compose:kept-1-mine"]}
+    ]
+    containerd.images.get.return_value.id = "sha256:abc"
     assert _keep_image(containerd, tags[0]) == containerd.api.tag.call_args.args[0] == "sha256:abc"
     containerd.api.remove_image.assert_called_once_with(tags[2])
 
@@ -56,7 +59,8 @@ def imitate_podman(users):
         del users[name]
 
     client = Mock()
-    client.api.containers, client.api.remove_container = lambda **_: [{"Id": name} for name in users], remove
+    details = {"Labels": {"splitbrain.run": "run"}, "ImageID": "image"}
+    client.api.containers, client.api.remove_container = lambda **_: [{"Id": name, **details} for name in users], remove
     client.api.networks.return_value, client.api.volumes.return_value = [], {"Volumes": []}
     return Engine(client)
 

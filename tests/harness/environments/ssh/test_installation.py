@@ -16,6 +16,7 @@ from splitbrain.harness.environments.ssh import installation as ssh_machine
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.installation import (
     clean,
+    create_directory,
     install,
     interpreter,
     mark_command,
@@ -224,11 +225,12 @@ def test_our_chains_of_ipv6_are_removed_too(machine: Machine) -> None:
 def test_only_our_processes_are_killed(machine: Machine) -> None:
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
         nodes = node_directory(directory, "n2")
+        await create_directory(connection, directory)
         await connection.run("mkdir", "-p", nodes)
         ours = await begun(connection, *mark_command(directory, "sh", "-c", "sleep 600 & wait"))
         wiped = await begun(connection, "env", "-i", "sleep", "600")
         foreign = await begun(connection, "sh", "-c", "sleep 600 & wait", directory)
-        another = await begun(connection, *mark_command(directory[:-1] + "~", "sleep", "600"))
+        another = await begun(connection, *mark_command(f"{directory}-mine", "sleep", "600"))
         started = await shell(connection, f"sed 's/.*) //' /proc/{wiped}/stat | cut -d ' ' -f 20")
         # One is of our process, one has a pid that was reused, and one is incomplete.
         await shell(connection, f"echo {wiped} {started} >{nodes}/node.pid")
@@ -260,7 +262,7 @@ def test_stopped_processes_and_their_children_are_killed(machine: Machine) -> No
 
 def test_an_incomplete_installation_is_removed(machine: Machine) -> None:
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
-        await connection.run("mkdir", "-m", "0700", directory)
+        await create_directory(connection, directory)
         await connection.upload({"venv/half": b"import"}, directory)
         beside = f"{directory[:-1]}~"
         await connection.run("mkdir", beside)
@@ -271,12 +273,41 @@ def test_an_incomplete_installation_is_removed(machine: Machine) -> None:
     on(machine, test)
 
 
+@pytest.mark.parametrize("plant", ['mv "$0" "$0.old"; mkdir "$0"', 'mv "$0" "$0.old"; cp -a "$0.old" "$0"'])
+def test_a_directory_that_only_has_our_name_is_kept(machine: Machine, plant: str) -> None:
+    async def test(connection: SshConnection, directory: str, prefix: str) -> None:
+        await create_directory(connection, directory)
+        await connection.run("sh", "-ec", f'{plant}; touch "$0/notes"', directory)
+        await clean(connection, directory, prefix)
+        assert await connection.run("ls", directory) == "notes"
+        await connection.run("rm", "-r", directory, f"{directory}.old")
+
+    on(machine, test)
+
+
+def test_the_files_behind_a_mount_are_kept_however_its_path_is_spelled(machine: Machine) -> None:
+    if machine.root == "root":
+        pytest.skip("a container may not mount")
+
+    async def test(connection: SshConnection, _: str, prefix: str) -> None:
+        parent = await connection.run("mktemp", "-d")
+        directory = f"{parent}/link//splitbrain-0a1b2c3d"
+        await shell(connection, f"cd {parent} && mkdir 'a b' mine && touch mine/notes && ln -s 'a b' link")
+        await create_directory(connection, directory)
+        await shell(connection, f"mkdir {directory}/data && mount --bind {parent}/mine {directory}/data")
+        await clean(connection, directory, prefix)
+        assert await shell(connection, f"ls {parent}/mine {parent}/link/ | grep -v : | xargs") == "notes"
+        await connection.run("rm", "-r", parent)
+
+    on(machine, test)
+
+
 def test_links_are_not_followed_when_removing(machine: Machine) -> None:
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
         kept = await connection.run("mktemp", "-d")
         await connection.run("touch", f"{kept}/file")
         await connection.run("ln", "-s", kept, directory)
-        assert await clean(connection, directory, prefix) == []
+        await clean(connection, directory, prefix)
         assert await connection.run("ls", kept) == "file"
         await connection.run("rm", "-r", directory, kept)
 
