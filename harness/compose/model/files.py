@@ -22,6 +22,13 @@ def list_bind_sources(service: Model) -> list[str]:
     return [mount["source"] for mount in service.get("volumes", ()) if mount["type"] == "bind"]
 
 
+def find_bound_path(model: Model, mount: Model) -> str | None:
+    """Return the path on this machine for which the mount's volume only stands, if it is such a volume."""
+    volume = model.get("volumes", {}).get(mount.get("source"), {})
+    options = volume.get("driver_opts", {})
+    return options.get("device") if "bind" in options.get("o", "").split(",") else None
+
+
 def list_mounted(model: Model, service: Model) -> list[str]:
     """Return the paths on this machine of the service's bind mounts, configs and secrets."""
     paths = list_bind_sources(service)

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.compose.model.expansion import count_replicas, is_unique
-from splitbrain.harness.compose.model.files import list_bind_sources, list_entries, list_mounted, read_texts
+from splitbrain.harness.compose.model.files import find_bound_path, list_entries, list_mounted, read_texts
 from splitbrain.harness.compose.model.network import HOST_GATEWAY, list_machine_names
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.model.project import Project
@@ -26,6 +26,8 @@ _OVERRIDES = [f"{stem}.override.{suffix}" for stem in ("compose", "docker-compos
 """Of these, Compose merges the first that exists."""
 _FILE_SETTING = r"""(?m)^(?:export )?COMPOSE_FILE=["']?([^"'\s]+)"""
 """The value in a line of `.env` such as `export COMPOSE_FILE="compose.yaml:test.yaml"`."""
+_UNSEALABLE = ("/", "/proc")
+"""These directories lead to every socket of the machine, and can be neither overlaid nor copied (`running.sealing`)."""
 
 
 def _warn(project: Project, message: str, advice: str) -> None:
@@ -82,7 +84,7 @@ def leave_out_refused(project: Project, optional: Collection[str]) -> Project:
     """Return the project without those of the `optional` helpers that would be refused."""
     refused = []
     for name in sorted(optional):
-        if problem := next(_find_problems(project.services[name]), None):
+        if problem := next(_find_problems(project.model, project.services[name]), None):
             message = f"the service {name} is in a profile of the nodes, but is left out, because it {problem}"
             _warn(project, message, "if the test needs the service, change that in an override file")
             refused.append(name)
@@ -92,12 +94,10 @@ def leave_out_refused(project: Project, optional: Collection[str]) -> Project:
 def require_isolable(project: Project, nodes: Collection[str], jobs: Collection[str]) -> None:
     """Raise `UsageError` for the first setting with which a run could reach something that is not its own."""
     for name, service in project.services.items():
-        for risk in _find_risks(service):
-            message = f"the service {name} {risk}, through which it could change what is outside the test"
-            _warn(project, message, "if the test does not need that, remove it in an override file")
+        _warn_of_service(project, name, service)
 
     for name, service in project.services.items():
-        problems = list(_find_problems(service))
+        problems = list(_find_problems(project.model, service))
         if name in nodes:
             problems += _find_node_problems(service)
         if problems:
@@ -110,14 +110,22 @@ def require_isolable(project: Project, nodes: Collection[str], jobs: Collection[
             raise UsageError(f"{project}: the service {name} {problem}; instead, use {', '.join(detours.values())}")
 
 
-def _find_risks(service: Model) -> Iterator[str]:
-    """Yield the reasons to warn of a service. Each completes the sentence "the service NAME ..."."""
+def _warn_of_service(project: Project, name: str, service: Model) -> None:
     if service.get("privileged"):
-        yield "has `privileged: true`"
-    for directory in filter(os.path.isdir, list_bind_sources(service)):
+        message = f"the service {name} has `privileged: true`, through which it could change what is outside the test"
+        _warn(project, message, "if the test does not need that, remove it in an override file")
+    # No safety depends on this search. It only explains why the service may fail to connect.
+    for directory in filter(os.path.isdir, _list_paths(project.model, service)):
         sockets = filter(_is_socket, list_entries(directory))
         if socket := next(sockets, None):
-            yield f"mounts a directory with the socket {socket}"
+            message = f"the service {name} mounts a directory with the socket {socket}, which leads nowhere in a run"
+            _warn(project, message, "if the test needs the program behind it, add that program as a service")
+
+
+def _list_paths(model: Model, service: Model) -> list[str]:
+    """Return the paths on this machine that the service mounts in any way."""
+    bound = [find_bound_path(model, mount) for mount in service.get("volumes", ())]
+    return [*list_mounted(model, service), *filter(None, bound)]
 
 
 def _is_socket(path: Path) -> bool:
@@ -130,7 +138,7 @@ def _read_type(path: Path) -> int | None:
     return None
 
 
-def _find_problems(service: Model) -> Iterator[str]:
+def _find_problems(model: Model, service: Model) -> Iterator[str]:
     """Yield the reasons to refuse a service. Each completes the sentence "the service NAME ..."."""
     shared = [(key, str(service.get(key))) for key in ("network_mode", "pid", "ipc")]
     shared += [("volumes_from", source) for source in service.get("volumes_from", ())]
@@ -141,11 +149,12 @@ def _find_problems(service: Model) -> Iterator[str]:
         if service.get(key):
             yield f"has `{key}`, with which it could change what runs outside the test"
 
-    paths = list_bind_sources(service)
+    paths = _list_paths(model, service)
     for device in service.get("devices", ()):  # either `/dev/sda:/dev/xvda` or a mapping
         paths.append(device.split(":")[0] if isinstance(device, str) else device["source"])
     for path in paths:
-        if _read_type(Path(path)) in (stat.S_IFSOCK, stat.S_IFBLK):
+        is_channel = _read_type(Path(path)) in (stat.S_IFSOCK, stat.S_IFIFO, stat.S_IFBLK)
+        if is_channel or os.path.realpath(path) in _UNSEALABLE:
             yield f"mounts {path}, through which it could change what is outside the test"
 
     if service.get("per_replica"):

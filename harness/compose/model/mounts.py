@@ -15,6 +15,7 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from splitbrain.harness.compose.model.files import find_bound_path
 from splitbrain.harness.compose.model.program import Model
 
 _CONFIGURATION = r"^/etc/|conf|cert|secret|tls|ssl"
@@ -155,10 +156,8 @@ class Storage:
 
     def _reveal_bind(self, mount: Model) -> None:
         """If the mount's volume only stands for a directory of the machine, turn it into a bind mount."""
-        volume = self.model["volumes"].get(mount.get("source"), {})
-        options = volume.get("driver_opts", {})
-        if "bind" in options.get("o", "").split(",") and "device" in options:
-            mount.update(type="bind", source=options["device"])
+        if path := find_bound_path(self.model, mount):
+            mount.update(type="bind", source=path)
             mount.pop("volume", None)
 
     def _list_unmounted(self, node: str) -> list[str]:
@@ -214,8 +213,9 @@ class Storage:
 
         for section in ("configs", "secrets"):
             for definition in self.model.get(section, {}).values():
-                if definition.get("file") in self.edited:
-                    definition["file"] = self.copy(definition["file"])
+                file = definition.get("file", "")
+                if file in self.edited or os.path.isdir(file):  # a directory may hold a socket
+                    definition["file"] = self.copy(file)
 
         if emptied:
             hint = "to copy a mount instead, list it in `copied`"

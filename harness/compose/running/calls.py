@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from splitbrain.harness.agent.deadline import scale_to_load
+from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.model.startup import ServiceState
 from splitbrain.harness.environments.docker import containers, resources
@@ -44,6 +45,10 @@ def inspect_service(client: DockerClient, container: str) -> ServiceState:
 
 def inspect_image(client: DockerClient, image: str) -> Model:
     return dict(client.images.get(image).attrs)
+
+
+def find_image(client: DockerClient, container: str) -> str:
+    return str(client.api.inspect_container(container)["Image"])
 
 
 def find_volume(client: DockerClient, agent: str) -> str:
@@ -162,7 +167,12 @@ def copy_paths(client: DockerClient, agent: str, copy: Copy) -> None:
         mounts=mounts,
         volumes_from=[agent],
     )
-    status, _, errors = containers.run_to_completion(client, name, scale_to_load(COPY_TIMEOUT_S))
+    require_copied(containers.run_to_completion(client, name, scale_to_load(COPY_TIMEOUT_S)))
+
+
+def require_copied(result: CommandResult) -> None:
+    """Raise OSError unless `cp` has copied everything that still exists."""
+    status, _, errors = result
     # The store may be among the paths, and another run may delete its files meanwhile.
     if status is None or any("No such file" not in line for line in errors.splitlines()):
-        raise OSError(errors or f"not finished within {COPY_TIMEOUT_S:g} s; mount large directories read-only")
+        raise OSError(errors or f"not finished within {COPY_TIMEOUT_S:g} s; mount fewer files, or mount them read-only")

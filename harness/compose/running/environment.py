@@ -26,7 +26,7 @@ from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.model.services import describe_node, describe_service, prepend_launcher
 from splitbrain.harness.compose.model.startup import Dependencies, ServiceExited, is_restarted
 from splitbrain.harness.compose.model.values import read_variable
-from splitbrain.harness.compose.running import calls
+from splitbrain.harness.compose.running import calls, sealing
 from splitbrain.harness.compose.running.clients import ServiceClients
 from splitbrain.harness.compose.running.containers import ServiceContainers
 from splitbrain.harness.compose.running.data import NodeData
@@ -111,6 +111,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._image_details: dict[str, Model] = {}
         self.storage: Storage | None = None
         """The changed mounts, once the setup has prepared them."""
+        self._sealed: Mapping[sealing.Source, str] = {}
         self._covered: set[Node] = set()
         self._address_doubt: str | None = None
         self._restarts: dict[Node, tuple[int, int]] = {}
@@ -315,6 +316,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             separates=self._purpose.needs_data,
         )
         storage.replace_mounts()
+        await self._seal_mounts(storage)
 
         self.data = NodeData(self._engine, self._run_name, storage, agents)
         await self._require_faults()  # this decides whether the viewers need launchers
@@ -331,6 +333,13 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         for node, directories in storage.data.items():
             self.stray_data.add_volumes(node, [*directories, copies])
         return storage
+
+    async def _seal_mounts(self, storage: Storage) -> None:
+        """Create the volumes that `_call_compose` mounts in place of the user's read-only directories."""
+        if sources := sealing.list_sources(storage.model, storage.copy_root):
+            agent = self._agent_container(self.nodes[0])
+            image = await self._call_container("look at an agent", agent, calls.find_image)
+            self._sealed = await sealing.seal_all(self._engine, self._run_name, image, sources)
 
     def _order_filling_jobs_first(self, storage: Storage) -> set[str]:
         """Let each node wait for the jobs that write to its data, which is saved when it starts. Return those jobs."""
@@ -428,14 +437,14 @@ class ComposeEnvironment(PodEnvironment, Deployment):
     async def _call_compose(self, *arguments: str) -> None:
         """Run a command that creates or starts services. It needs no login, since the engine has their images."""
         services = {name: self._complete_variables(service) for name, service in self._model["services"].items()}
-        model = {**self._model, "services": services}
+        model = sealing.mount_sealed({**self._model, "services": services}, self._sealed)
         directory = self._project.file.parent
         with restrict_config(images=(), has_proxies=False) as config:
             variables = {**os.environ, "DOCKER_CONFIG": str(config)}
             await program.call(self._run_name, model, directory, arguments, variables, _COMPOSE_TIMEOUT_S, _GRACE_S)
 
     def _complete_variables(self, service: Model) -> Model:
-        """Return the service with the variables that remove its image's proxies."""
+        """Return the service with the variables that the user passes, and those that remove its image's proxies."""
         written = service.get("environment", {})
         chosen = {name: value for name, value in written.items() if value is not None}
         overrides = override_variables(self._image_details[service["image"]], chosen)

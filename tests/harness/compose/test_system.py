@@ -161,12 +161,16 @@ def test_a_file_that_describes_no_test_is_bad_input(tmp_path, text):
         ("helper", {"pid": "host"}),
         ("helper", {"volumes_from": ["container:theirs"]}),
         ("helper", {"volumes": ["./engine.sock:/run/docker.sock:ro"]}),
+        ("helper", {"volumes": ["./commands.fifo:/run/commands:ro"]}),
+        ("helper", {"volumes": ["/:/host:ro"]}),
+        ("helper", {"volumes": ["/proc:/host/proc:ro"]}),
     ],
 )
 def test_what_would_reach_outside_the_run_is_refused(tmp_path, monkeypatch, service, settings):
     monkeypatch.chdir(tmp_path)
     with socket.socket(socket.AF_UNIX) as server:
         server.bind("engine.sock")
+    os.mkfifo("commands.fifo")
     with pytest.raises(UsageError, match=f"service {service}"):
         load(tmp_path, {service: {"image": "kv", **settings}})
 

@@ -10,10 +10,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from io import StringIO
 from pathlib import Path
 from typing import TYPE_CHECKING
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -176,6 +178,8 @@ def test_ports_are_published_on_localhost_if_addresses_are_unreachable(
         for node in NODES:
             assert environment.address(node)[0] == "127.0.0.1"
             assert await ask(environment, node, f"hello {node}") == f"hello {node}"
+        options = engine.networks.get(environment._run_name).attrs["Options"]
+        assert options["com.docker.network.bridge.enable_ip_masquerade"] == "false"
         for name in ours(engine):
             if name.startswith("/"):
                 ports = engine.containers.get(name.removeprefix("/")).attrs["NetworkSettings"]["Ports"]
@@ -192,6 +196,23 @@ def test_an_engine_whose_ports_are_out_of_reach_is_refused(
     monkeypatch.setattr(docker_environment, "_read_greeting", lambda address: b"")  # as at the near end of a tunnel
     with pytest.raises(UsageError, match="cannot be reached from here: set DOCKER_HOST"):
         session(DockerEnvironment(("n1",), print, echo), pytest.fail)
+
+
+@pytest.mark.parametrize(
+    ("machine", "setting", "is_published"),
+    [("192.0.2.1", "", False), ("192.0.2.1", "0", False), ("192.0.2.1", "1", True), ("127.0.0.9", "", True)],
+)
+def test_ports_are_opened_to_the_network_of_an_engine_only_on_request(
+    echo: System, monkeypatch: pytest.MonkeyPatch, machine: str, setting: str, is_published: bool
+) -> None:
+    monkeypatch.setattr(docker_environment.engine, "machine_address", lambda: machine)
+    monkeypatch.setenv("SPLITBRAIN_PUBLISH_PORTS", setting)
+    environment = DockerEnvironment(("n1",), print, echo)
+    environment._create_resources = create = AsyncMock()
+    environment._is_port_reachable = AsyncMock(return_value=True)
+    with nullcontext() if is_published else pytest.raises(UsageError, match="SPLITBRAIN_PUBLISH_PORTS"):
+        asyncio.run(environment._create_with_published_ports("image"))
+    assert create.called == is_published
 
 
 @pytest.mark.docker
