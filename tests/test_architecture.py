@@ -552,7 +552,9 @@ def test_functions_fit_on_a_screen():
 LAUNCHING_FOLDERS = ("agent", "clients", "compose", "environments", "vm")
 OWN_PROGRAMS = {
     "agent/launcher/probe.py:_try_daemon",
-    "agent/processes/tree.py:supervisor_variables",
+    "agent/processes/commands.py",  # the agent has dropped the other variables when it started
+    "agent/processes/pid_file.py",
+    "agent/processes/tree.py",
     "compose/model/values.py",
     "compose/running/environment.py:_call_compose",
     "environments/local/namespaces.py",

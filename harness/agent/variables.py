@@ -1,15 +1,27 @@
-"""The environment variables of a node's programs, of the commands on a node, and of client processes.
+"""The environment variables that a node's programs inherit on the machine where they start.
 
-Every launcher gets them from `merge_variables`, which has one rule: a process inherits the variables of the place where
-it starts, except for the settings below, and the variables that the adapter or the Compose file sets come on top.
+A variable may send a server to the user's own data, as ETCD_WAL_DIR does, and no list of such variables is complete. So
+a node inherits only `BASIC_VARIABLES` from a shell or an SSH login. `nodes.variables` adds what the user asks for.
 
-The agent applies the rule on its own machine, because only there are the variables of an SSH login or an image known.
+An image is a part of the system under test, and a client process is the user's own program. Both keep their variables,
+apart from proxies.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from fnmatch import fnmatchcase
+
+BASIC_VARIABLES = (
+    *("PATH", "LD_LIBRARY_PATH", "NIX_LD", "NIX_LD_LIBRARY_PATH", "JAVA_HOME"),
+    *("PYTHONPATH", "PYTHONHOME", "PYTHONUSERBASE", "PYTHONPYCACHEPREFIX"),
+    *("HOME", "USER", "LOGNAME", "TMPDIR", "LANG", "LANGUAGE", "LC_*", "TZ"),
+)
+"""The patterns of the variables that describe a machine: where its programs are, who runs them, and its locale."""
+
+OWN_VARIABLES = ("SPLITBRAIN_DIRECTORY", "XTABLES_LOCKFILE")
+"""The variables that the harness sets for an agent, and that the agent's descendants need too."""
 
 _PROXY = r"(?i)(npm_config_|global_agent_)?(https?|ftp|all|no|socks5?|wss?|(no_)?grpc)_proxy|npm_config_(no)?proxy"
 """Traffic through a proxy would fail, or bypass a partition. `no_proxy=*` does not help, since wget and gRPC ignore it.
@@ -21,30 +33,19 @@ _JAVA_OPTIONS = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS", "JAVA
 _JAVA_PROXY = r"(?<!\S)-D((https?|ftp)\.(proxy|nonProxy)\w+|socksProxy\w+|java\.net\.useSystemProxies)=\S*\s*"
 """Java takes its proxies from options such as `-Dhttp.proxyHost=proxy`."""
 
-_HARNESS_SETTINGS = frozenset(
-    {
-        # A server in Python would lose its assertions, die of a warning, or fail to import the files beside it.
-        *("PYTHONOPTIMIZE", "PYTHONWARNINGS", "PYTHONSAFEPATH", "PYTHONINSPECT"),
-        # Colours in a log would hide its panics and the adapter's patterns.
-        *("FORCE_COLOR", "CLICOLOR_FORCE", "PYTHON_COLORS"),
-        # If systemd runs the harness, a database would report to that unit, and log to the journal.
-        *("NOTIFY_SOCKET", "JOURNAL_STREAM", "WATCHDOG_PID", "WATCHDOG_USEC"),
-    }
-)
-"""The settings that a shell has for the harness, and that would change what a server does."""
+
+def select_variables(variables: Mapping[str, str], patterns: Collection[str] = BASIC_VARIABLES) -> dict[str, str]:
+    """Return the variables whose names match any of the patterns, such as `LC_*`."""
+    return {name: value for name, value in variables.items() if any(fnmatchcase(name, each) for each in patterns)}
 
 
-def merge_variables(inherited: Mapping[str, str], chosen: Mapping[str, str], is_image: bool = False) -> dict[str, str]:
-    """Return all variables of a process. The `chosen` variables were set for it on purpose, and always stay.
-
-    `is_image` says that `inherited` comes from the system's own image, which has no settings of the harness.
-    """
-    variables = {}
-    for name, value in inherited.items():
-        if is_proxy(name) or (name in _HARNESS_SETTINGS and not is_image):
-            continue
-        variables[name] = re.sub(_JAVA_PROXY, "", value) if name in _JAVA_OPTIONS else value
-    return {**variables, **chosen}
+def remove_proxies(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables without their proxies, for a process that must reach the nodes directly."""
+    direct = {}
+    for name, value in variables.items():
+        if not is_proxy(name):
+            direct[name] = re.sub(_JAVA_PROXY, "", value) if name in _JAVA_OPTIONS else value
+    return direct
 
 
 def is_proxy(name: str) -> bool:

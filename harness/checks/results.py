@@ -180,6 +180,10 @@ class Results(msgspec.Struct, frozen=True):
     """
     conditions: Sequence[PairRow] | UnsetType = UNSET
     """In a run of the profile `points-actions`, each action under each condition."""
+    passed_variables: Sequence[str] | UnsetType = UNSET
+    """The names of the shell's variables that nodes and helpers got, without their values. The field is absent if the
+    nodes were not programs, as with the built-in Raft in the simulator.
+    """
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -205,6 +209,7 @@ class Provenance(msgspec.Struct, frozen=True, kw_only=True):
     lines: Mapping[str, int] = {}
     spellings: Spellings = Spellings()
     versions: Mapping[str, str] = {}
+    passed_variables: Sequence[str] | None = None
 
 
 def build_results(test: Test, clusters: Sequence[Judgement], coverage: Coverage, provenance: Provenance) -> Results:
@@ -261,6 +266,7 @@ def build_results(test: Test, clusters: Sequence[Judgement], coverage: Coverage,
         lines=provenance.lines,
         spellings=provenance.spellings,
         versions=provenance.versions or UNSET,
+        passed_variables=UNSET if provenance.passed_variables is None else provenance.passed_variables,
     )
 
 

@@ -15,7 +15,7 @@ from typing import Any, Literal, NamedTuple, cast
 import msgspec
 from msgspec import UNSET
 
-from splitbrain.harness.agent.variables import merge_variables
+from splitbrain.harness.agent.variables import remove_proxies
 from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.nodes.location import NodeLocation, describe_status
 from splitbrain.harness.nodes.tether import kill_group, tether
@@ -114,7 +114,8 @@ class ClientProcess(asyncio.SubprocessProtocol):
         command, options = tether(self._launch.command)
         self._awaited = self._loop.create_future()
         try:
-            variables = merge_variables(os.environ, self._launch.variables)
+            # Unlike a node, a client is the user's own program, and may read its password from the shell.
+            variables = {**remove_proxies(os.environ), **self._launch.variables}
             await self._loop.subprocess_exec(
                 lambda: self, *command, cwd=self._launch.directory, env=variables, **options
             )

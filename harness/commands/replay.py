@@ -36,6 +36,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import INTERRUPTED, EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.nodes.variables import PASS_VARIABLE, omit_basic
 from splitbrain.harness.replay.difference import Difference, first_difference, have_same_history, list_changed_versions
 from splitbrain.harness.replay.plan import build_replay_test, is_exact_replay
 from splitbrain.harness.replay.recurrence import (
@@ -430,6 +431,10 @@ class Replay:
 
     def _describe_change(self) -> str:
         """Return the end of a summary, if real nodes have run another version of the system than was recorded."""
+        recorded_names = self._recorded_results.passed_variables if self._recorded_results else None
+        if missing := {*omit_basic(recorded_names or ())} - {*(self.outcomes[0].passed_variables or ())}:
+            names = short(" ".join(sorted(missing)), 300)
+            return f"; unlike the recorded run, the nodes did not get {names}: set them, and {PASS_VARIABLE}"
         old = self._recorded_results and self._recorded_results.system_version
         new = self.outcomes[0].system_version
         if not (old and new) or old == new or self.environment != self.artefact.definition.environment:

@@ -24,9 +24,11 @@ from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
+from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import INVALID, UNKNOWN, VALID, EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.proxies import ignore_proxies
+from splitbrain.harness.nodes.variables import PASS_HINT
 from splitbrain.harness.run.environment import choose, create_environment, require_possible, why_unavailable
 from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.secrets import RunSecrets
@@ -244,7 +246,10 @@ def _run_in_scratch_directory(
         except EnvironmentFailure:
             for log in _keep_files(directory.path, files):
                 terminal.say(f"log: {log}")
+            _mention_variables(environment, terminal)
             raise
+        if findings and findings[0].outcome is StepOutcome.CHANGE:  # the first step starts the nodes
+            _mention_variables(environment, terminal)
         has_failed = _choose_exit_code(findings) == INVALID
         kept = _keep_files(directory.path, files) if has_failed else []
         findings = secrets.find().hide_in(findings)
@@ -260,6 +265,11 @@ def _find_misspelled_names(system: type[System]) -> dict[str, str]:
     declared = {*dir(System), *System.__annotations__}  # an optional attribute may have no default
     matches = {name: difflib.get_close_matches(name, unset, 1, 0.9) for name in dir(system) if name not in declared}
     return {name: similar[0] for name, similar in matches.items() if similar and name[0] != "_"}
+
+
+def _mention_variables(environment: Environment, terminal: Terminal) -> None:
+    if environment.passed_variables is not None:
+        terminal.say(PASS_HINT)
 
 
 def _keep_files(scratch: Path, files: Sequence[Path]) -> list[Path]:

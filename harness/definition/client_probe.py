@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 import socket
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,16 +24,22 @@ from splitbrain.harness.clients.process import (
 )
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.model.project import Project
+from splitbrain.harness.compose.running import sealing
 from splitbrain.harness.compose.running.images import ensure_images
 from splitbrain.harness.compose.system import ComposeSystem
 from splitbrain.harness.environments.docker import containers, engine, resources
+from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
+from splitbrain.harness.environments.docker.environment import remove_run
+from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.nodes.variables import add_passed_variables
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.systems.base import System
 
 if TYPE_CHECKING:
     from docker import DockerClient
+    from docker.types import Mount
 
 _GRACE_S = 10.0
 
@@ -98,35 +104,61 @@ async def _ask_in_service(
 ) -> frozenset[str] | None:
     docker = engine.DockerEngine()
     image = (await ensure_images(docker, say, project))[service]
-    run = partial(_run_without_input, image=image, service=project.services[service], command=command, wait_s=timeout_s)
-    output = await docker.call("ask the client for its operations", run, timeout_s + 5 * _GRACE_S)
+    run = f"splitbrain-probe-{secrets.token_hex(4)}"
+    settings = project.services[service]
+    try:
+        mounts = await _prepare_mounts(docker, run, settings, say)
+
+        def ask(client: DockerClient) -> str:
+            _create_container(client, run, image, settings, mounts, command)
+            return containers.run_to_completion(client, run, timeout_s).stdout
+
+        output = await docker.call("ask the client for its operations", ask, timeout_s + 5 * _GRACE_S)
+    finally:
+        await remove_run(docker, run)
     for line in output.encode().splitlines():
         with suppress(msgspec.ValidationError):
             return msgspec.convert(parse_message(line), Ready).operations
     return None
 
 
-def _run_without_input(client: DockerClient, image: str, service: Model, command: ClientCommand, wait_s: float) -> str:
-    """Return the output of the client in a container like the service's, but without a network or writable mounts."""
+async def _prepare_mounts(
+    docker: engine.DockerEngine, run: str, service: Model, say: Callable[[str], None]
+) -> list[Mount]:
+    """Return the service's bind mounts, all read-only, and with sealed volumes in place of directories."""
     from docker.types import Mount
 
-    name = f"splitbrain-probe-{secrets.token_hex(4)}"
     binds = [
         mount for mount in service.get("volumes", ()) if mount["type"] == "bind" and Path(mount["source"]).exists()
     ]
+    sources = {source for mount in binds if (source := sealing.find_source(mount, {}))}
+    sealed = {}
+    if sources:
+        tools = await ensure_node_image(docker, say, os.environ.get(BASE_IMAGE_VARIABLE))
+        sealed = await sealing.seal_all(docker, run, tools, sources)
+
+    mounts = []
+    for mount in binds:
+        if volume := sealed.get(sealing.Source("bind", mount["source"])):
+            mounts.append(Mount(mount["target"], volume, read_only=True, no_copy=True))
+        else:
+            mounts.append(Mount(mount["target"], mount["source"], type="bind", read_only=True))
+    return mounts
+
+
+def _create_container(
+    client: DockerClient, run: str, image: str, service: Model, mounts: list[Mount], command: ClientCommand
+) -> None:
+    """Create a container for the client that is like the service's, but has no network. It is named after the run."""
     variables = {key: value for key, value in service.get("environment", {}).items() if value is not None}
-    try:
-        client.containers.create(
-            image,
-            entrypoint=list(command.words),
-            name=name,
-            labels=resources.run_labels(name),
-            environment=variables | _build_variables(1),
-            user=service.get("user"),
-            working_dir=service.get("working_dir"),
-            network_mode="none",
-            mounts=[Mount(mount["target"], mount["source"], type="bind", read_only=True) for mount in binds],
-        )
-        return containers.run_to_completion(client, name, wait_s).stdout
-    finally:
-        resources.remove_container(client, name)
+    client.containers.create(
+        image,
+        entrypoint=list(command.words),
+        name=run,
+        labels=resources.run_labels(run),
+        environment=add_passed_variables(variables | _build_variables(1)),
+        user=service.get("user"),
+        working_dir=service.get("working_dir"),
+        network_mode="none",
+        mounts=mounts,
+    )

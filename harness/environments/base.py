@@ -553,6 +553,8 @@ class Environment(Machines, FaultActions, Connections):
     capabilities = frozenset(Capability) - {Capability.PACKET_REPLAY, Capability.LINK}
     images: Mapping[str, str] = {}
     """After `setup`: the digests of the system's own images, if nodes run in those, by name or by service."""
+    passed_variables: Sequence[str] | None = None
+    """The names of the shell's variables that nodes and helpers get; None if the nodes are not programs."""
 
     def __init__(self, nodes: tuple[Node, ...], say: Callable[[str], None]) -> None:
         """`say` takes one-line notices of progress, such as what is being built. Problems go to `warnings`."""

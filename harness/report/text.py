@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Protocol
 
 import msgspec
+from msgspec import UNSET
 
 from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
@@ -31,6 +32,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature, signature_of
 from splitbrain.harness.nemesis.impact import FaultRow, omit_closing
 from splitbrain.harness.nemesis.scenario import list_single_roles
+from splitbrain.harness.nodes.variables import PASS_HINT, omit_basic
 from splitbrain.harness.report.coverage import (
     describe_conditions,
     describe_coverage,
@@ -197,7 +199,7 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
 
 
 def describe_subject(results: Results | SavedResults, test: Test | SavedTest) -> list[tuple[str, str]]:
-    """Return the system's programs or else its version, and its settings, each with a label."""
+    """Return the system's programs or else its version, its settings and its variables, each with a label."""
     facts = [("program", escape.short(program)) for program in describe_programs(results.programs)]
     is_told = any(results.system_version == program.version for program in results.programs.values())
     if results.system_version and not is_told:
@@ -207,7 +209,20 @@ def describe_subject(results: Results | SavedResults, test: Test | SavedTest) ->
     )
     if settings:
         facts.append(("settings", escape.short(settings, 1000)))
+    if variables := _describe_variables(results):
+        facts.append(("variables", variables))
     return facts
+
+
+def _describe_variables(results: Results | SavedResults) -> str:
+    """Name the variables that the user has passed, or all of them if the lack of one may be why nothing worked."""
+    names = results.passed_variables
+    if names is UNSET or names is None:
+        return ""
+    if results.operations.get("ok"):
+        return escape.short(", ".join(omit_basic(names)), 1000)
+    listed = escape.short(", ".join(names), 1000) or "none"
+    return f"{listed}; {PASS_HINT}"
 
 
 def _summarize_errors(errors: Sequence[ErrorShare]) -> list[str]:

@@ -17,8 +17,8 @@ The virtual machine has these limits:
 
 - The dependencies of RPM packages are left out. With another package manager, the guest gets only the most basic
   utilities.
-- Of the shell's variables, the guest gets only the variables that the user's Python code and scripts name. The
-  adapter's `variables` can pass any other variable.
+- Of the shell's variables, the guest gets only the variables that the user's Python code and scripts name, and
+  those in SPLITBRAIN_PASS_ENV. Nodes get only the latter, as outside the guest.
 - The host must be x86-64. The guest has one core without AVX-512, and its date is always 1 January 2027.
 - The guest can return at most 1 GB of files.
 - The guest does not see the store, so `--nemesis explore` does not remember crash points from one run to the next.

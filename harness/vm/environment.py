@@ -15,6 +15,7 @@ from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.policy import Policy
+from splitbrain.harness.nodes.variables import add_passed_variables
 from splitbrain.harness.systems.commands import ask_adapter
 from splitbrain.harness.vm import mailbox, tools
 
@@ -52,6 +53,6 @@ class GuestEnvironment(LocalEnvironment):
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
         variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
-        entrance = Entrance(self._locations[node], self._command_prefix(node), dict(variables))
+        entrance = Entrance(self._locations[node], self._command_prefix(node), add_passed_variables(variables))
         (ENTRANCES / node).write_bytes(msgspec.json.encode(entrance))
         return await super()._open_channel(node, command)

@@ -27,7 +27,7 @@ from typing import BinaryIO, NoReturn
 import msgspec
 
 from splitbrain.harness.agent.processes.tree import NodeTree, RoleTrees
-from splitbrain.harness.agent.variables import merge_variables
+from splitbrain.harness.agent.variables import BASIC_VARIABLES, OWN_VARIABLES, select_variables
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.run.launch import run_here
@@ -310,7 +310,7 @@ def _run_command(words: Sequence[str]) -> int | None:
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
-            env=merge_variables(os.environ, {}),
+            env=select_variables(os.environ, [*BASIC_VARIABLES, *OWN_VARIABLES]),
             preexec_fn=lambda: os.sched_setparam(0, os.sched_param(_COMMAND_PRIORITY)),
         )
         for _ in range(_COMMAND_TIMEOUT_S):

@@ -30,6 +30,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.clock_modes import LIBFAKETIME
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nodes.variables import PASS_VARIABLE, read_passed_variables
 from splitbrain.harness.registry import OpenRegistry
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import SYSTEMS
@@ -274,10 +275,16 @@ def _without_scratch(paths: set[str], scratch: str) -> set[str]:
 
 
 def _select_variables(code: str) -> dict[str, str]:
-    """Return the shell's variables that the code seems to use, apart from search paths and those of the session."""
+    """Return the shell's variables that the user passes, and those that the code seems to use.
+
+    The adapter may read all of them, but the nodes get only those that the user passes, as outside the guest.
+    """
     mentioned = set(re.findall(_POSSIBLE_VARIABLE, code)) - {"PATH", *_SEARCH_PATHS}
-    names = sorted(mentioned.intersection(os.environ))
-    return {name: os.environ[name] for name in names if not re.fullmatch(_SESSION_VARIABLES, name)}
+    names = [name for name in mentioned.intersection(os.environ) if not re.fullmatch(_SESSION_VARIABLES, name)]
+    variables = {name: os.environ[name] for name in names}
+    if passed := read_passed_variables():
+        variables |= {**passed, PASS_VARIABLE: " ".join(sorted(passed))}
+    return dict(sorted(variables.items()))
 
 
 def _format_accounts(names: set[str]) -> dict[str, str]:

@@ -15,7 +15,6 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from ..variables import merge_variables
 from .exec_supervisor import CommandResult
 from .pid_file import Process, ProcessError
 from .tree import supervisor_variables
@@ -42,7 +41,7 @@ class NodeCommands:
             (self._root / name).mkdir(parents=True)
         except FileExistsError:
             return
-        merged = merge_variables(os.environ, variables)
+        merged = {**os.environ, **variables}
         request = {"command": command, "variables": merged, "stdin": stdin, "timeout_s": timeout_s}
         child = subprocess.Popen(
             [sys.executable, "-P", "-m", f"{__package__}.exec_supervisor", self._root / name / _RESULT_FILE],

@@ -14,7 +14,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from ..deadline import Deadline, Slowdown, read_load, watch_process
-from ..variables import merge_variables
 from .procfs import ProcessState, descendants, read_process_state
 
 _REAP_TIMEOUT_S = 5.0
@@ -67,7 +66,7 @@ class Process:
                 stdout=log,
                 stderr=log,
                 cwd=directory,
-                env=merge_variables(os.environ, variables),
+                env={**os.environ, **variables},
                 start_new_session=True,  # so that no signal for the agent's group reaches it
             )
         self.adopt(child)

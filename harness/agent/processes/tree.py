@@ -17,7 +17,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from ..measurements import ProcessCounts, ProcessExit
-from ..variables import merge_variables
 from .pid_file import Process, wait_until
 from .procfs import ProcessState, descendants, read_process_state
 
@@ -168,7 +167,7 @@ class NodeTree(NodeProcess):
             "record": str(self._exits_file),
             "orphans": str(self._orphan_exits_file),
             "command": command,
-            "variables": merge_variables(os.environ, variables),
+            "variables": {**os.environ, **variables},
             "output": str(output),
         }
         assert supervisor.stdin is not None

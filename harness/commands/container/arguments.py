@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 from importlib.util import find_spec
 
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nodes.variables import PASS_VARIABLE, read_passed_variables, read_patterns
 from splitbrain.harness.safety.escape import short
 
 PYTEST = "pytest"
@@ -75,7 +76,8 @@ def pair_with_flags(arguments: Sequence[str]) -> Iterator[tuple[str | None, str]
 def select_variables(requested: Sequence[str]) -> list[str]:
     """Return the container's variables as `NAME=VALUE`, or as `NAME` where `docker` is to pass on this process's value.
 
-    A value that is passed on thus appears on no command line. Raises `UsageError` for a variable that is not set.
+    A value that is passed on thus appears on no command line. The nodes get the `requested` variables too, and those
+    that the user passes to nodes anyway. Raises `UsageError` for a variable that is not set.
     """
     for variable in requested:
         name, equals, _ = variable.partition("=")
@@ -86,5 +88,8 @@ def select_variables(requested: Sequence[str]) -> list[str]:
     # Otherwise `docker` adds the proxies of its configuration, which clients would then use to reach the nodes.
     proxies = [f"{spelling}=" for name in _PROXY_VARIABLES for spelling in (name, name.upper())]
     inherited = [name for name in _INHERITED_VARIABLES if name in os.environ]
-    by_name = {variable.partition("=")[0]: variable for variable in (*proxies, *inherited, *requested)}
+    passed = read_passed_variables().keys() - {PASS_VARIABLE}
+    by_name = {variable.partition("=")[0]: variable for variable in (*proxies, *inherited, *sorted(passed), *requested)}
+    if patterns := [*read_patterns(), *(variable.partition("=")[0] for variable in requested)]:
+        by_name.setdefault(PASS_VARIABLE, f"{PASS_VARIABLE}={' '.join(patterns)}")
     return list(by_name.values())

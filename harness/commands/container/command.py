@@ -44,9 +44,9 @@ def container_command(
         list[str] | None,
         Flag(
             metavar="NAME",
-            help="An environment variable to pass to the container, as NAME or NAME=VALUE. Repeat the option for "
-            "several variables. Your other variables stay outside, except for the terminal's settings, the time "
-            "zone and a few of splitbrain's own.",
+            help="An environment variable to pass to the container and its nodes, as NAME or NAME=VALUE. Repeat the "
+            "option for several variables. Your other variables stay outside, except for those in SPLITBRAIN_PASS_ENV, "
+            "the terminal's settings, the time zone and a few of splitbrain's own.",
         ),
     ] = None,
 ) -> None:

@@ -49,6 +49,9 @@ class EngineEnvironment(AgentEnvironment, Forwarding):
     async def find_obstacles(self) -> Mapping[str, str]:
         return {**await super().find_obstacles(), **self._cgroup_obstacles}
 
+    def _list_inherited_patterns(self) -> list[str]:
+        return ["*"]  # a container has no shell's variables, but only those of its image
+
     def address(self, node: Node) -> tuple[str, int]:
         return self._endpoints[node]
 

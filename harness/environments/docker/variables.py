@@ -5,18 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.harness.agent.variables import merge_variables
+from splitbrain.harness.agent.variables import remove_proxies
+from splitbrain.harness.nodes.variables import add_passed_variables
 
 
 def override_variables(details: Mapping[str, Any], chosen: Mapping[str, str]) -> dict[str, str | None]:
-    """Return the overrides with which a process gets the result of `merge_variables`. None removes a variable.
+    """Return the overrides with which a process loses its proxies, and gets the passed and the chosen variables.
 
-    `details` is the engine's description of the image, or of the container in which a command runs.
+    None removes a variable. `details` is the engine's description of the image, or of the container in which a
+    command runs.
     """
     inherited = read_variables(details)
-    wanted = merge_variables(inherited, chosen, is_image=True)
+    wanted = remove_proxies(inherited)
     changed = {name: wanted.get(name) for name, value in inherited.items() if wanted.get(name) != value}
-    return {**changed, **chosen}
+    return {**changed, **add_passed_variables(chosen)}
 
 
 def read_variables(details: Mapping[str, Any]) -> dict[str, str]:

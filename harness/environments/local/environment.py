@@ -31,6 +31,7 @@ from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.variables import list_local_names
 from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE, TEARDOWN
 from splitbrain.harness.store import HELPER_DIRECTORIES
 from splitbrain.harness.systems.base import System
@@ -69,6 +70,7 @@ class LocalEnvironment(AgentEnvironment):
     ) -> None:
         """Nodes keep their files under `directory`, which stays; by default in a temporary one, which is removed."""
         super().__init__(nodes, say, system, disk_megabytes, clock, layers)
+        self.passed_variables = list_local_names()
         self._directory = directory
         self._scratch: ScratchDirectory | None = None
         self._disks: list[str] = []

@@ -15,6 +15,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.location import describe_failure, describe_status
 from splitbrain.harness.nodes.runtime import Runtime
 from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.nodes.variables import add_passed_variables
 
 _POLL_S = (0.005, 0.1)
 """The shortest and the longest time between two requests for the result of a command."""
@@ -34,6 +35,7 @@ async def execute(
 ) -> CommandResult:
     """Run a command on the node, at most once. Polls for the result, so that the agent can serve other requests."""
     name = secrets.token_hex(8)
+    variables = add_passed_variables(variables)
     await call_agent(
         node, "start_command", name=name, command=command, variables=variables, stdin=stdin, timeout_s=timeout_s
     )

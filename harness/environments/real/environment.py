@@ -67,6 +67,7 @@ from splitbrain.harness.nodes.location import (
     next_member_name,
 )
 from splitbrain.harness.nodes.runtime import Connection
+from splitbrain.harness.nodes.variables import add_passed_variables, read_passed_variables, read_patterns
 from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import LOG_TIMES, save
@@ -121,6 +122,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         """
         AsyncioRuntime.__init__(self)
         Environment.__init__(self, nodes, say)
+        self.passed_variables = sorted(read_passed_variables())
         self._system = system
         self._disk_megabytes = disk_megabytes
         # Each node has its own stream, because faults reach several nodes concurrently, in any order.
@@ -236,7 +238,12 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             *("--prefix", self._chain_prefix(node), "--control-port", str(self._control_port(node))),
             *("--address", location.address, "--port", str(location.port), "--probe-port", str(location.probe_port)),
             *("--queue-number", str(_FIRST_QUEUE + self._machine_names.index(node))),
+            *(f"--inherit={pattern}" for pattern in self._list_inherited_patterns()),
         ]
+
+    def _list_inherited_patterns(self) -> list[str]:
+        """Return the patterns of the variables that nodes keep of their own machine, besides the basic ones."""
+        return read_patterns()
 
     def _chain_prefix(self, node: Node) -> str:
         """Return the prefix of the node's iptables chains."""
@@ -377,7 +384,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     def _node_variables(self, node: Node) -> dict[str, str]:
         """Return the environment variables that the node's process gets in addition to those of its agent."""
         system_variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
-        return {**system_variables, **self._clocks.get_variables(node)}
+        return {**add_passed_variables(system_variables), **self._clocks.get_variables(node)}
 
     async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
         """See `FaultActions.stop`. The shutdown is polled, because it may take longer than an agent may block."""

@@ -26,6 +26,7 @@ from splitbrain.harness.environments.real.transfer import FileTransfer
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.location import to_argv
 from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.nodes.variables import add_passed_variables
 from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import HELPER_LOGS
@@ -117,7 +118,8 @@ class AgentProgram(HelperProgram):
         self._environment = environment
 
     async def start(self) -> None:
-        await self._call_agent(self.name, "start", command=self._command, variables=dict(self.helper.variables))
+        variables = add_passed_variables(self.helper.variables)
+        await self._call_agent(self.name, "start", command=self._command, variables=variables)
 
     async def kill(self) -> bool:
         return await self._call_agent(self.name, "kill", request=secrets.token_hex(8)) is not None

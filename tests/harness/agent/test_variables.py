@@ -1,30 +1,25 @@
-"""Which variables a node's process inherits."""
+"""Which variables a process inherits."""
 
 import pytest
 
-from splitbrain.harness.agent.variables import merge_variables
+from splitbrain.harness.agent.variables import remove_proxies, select_variables
 
 PROXIES = ("http_proxy", "HTTPS_PROXY", "All_Proxy", "no_proxy", "grpc_proxy", "npm_config_https_proxy")
-SETTINGS = ("PYTHONOPTIMIZE", "PYTHONSAFEPATH", "FORCE_COLOR", "NOTIFY_SOCKET")
 
 
-@pytest.mark.parametrize("name", [*PROXIES, *SETTINGS])
-def test_a_setting_of_the_user_stays_only_if_it_is_chosen(name):
-    assert merge_variables({name: "1"}, {}) == {}
-    assert merge_variables({name: "1"}, {name: "2"}) == {name: "2"}
+def test_a_node_inherits_only_the_basic_variables():
+    basic = dict.fromkeys(("PATH", "HOME", "LC_ALL"), "1")
+    others = dict.fromkeys(("ETCD_WAL_DIR", "PGDATA", "PYTHONOPTIMIZE", "JAVA_TOOL_OPTIONS", "MY_PATH", *PROXIES), "1")
+    assert select_variables(basic | others) == basic
 
 
-def test_all_other_variables_are_inherited():
-    inherited = dict.fromkeys(("PATH", "PYTHONPATH", "BACKUP_URL", "KC_PROXY", "ENABLE_HTTP_PROXY"), "1")
-    assert merge_variables(inherited, {}) == inherited
-
-
-def test_an_image_loses_only_its_proxies():
-    inherited = dict.fromkeys((*PROXIES, *SETTINGS), "1")
-    assert merge_variables(inherited, {}, is_image=True) == dict.fromkeys(SETTINGS, "1")
+@pytest.mark.parametrize("name", PROXIES)
+def test_an_image_or_a_client_loses_only_its_proxies(name):
+    own = dict.fromkeys(("BACKUP_URL", "KC_PROXY", "ENABLE_HTTP_PROXY"), "1")
+    assert remove_proxies({name: "1", **own}) == own
 
 
 def test_the_options_of_java_lose_only_their_proxies():
     options = "-Dhttp.proxyHost=p -Xmx1g -DsocksProxyPort=1 -Dapp.http.proxyHost=q -Dhttp.nonProxyHosts=a|b"
-    variables = merge_variables({"JAVA_TOOL_OPTIONS": options}, {})
+    variables = remove_proxies({"JAVA_TOOL_OPTIONS": options})
     assert variables["JAVA_TOOL_OPTIONS"].split() == ["-Xmx1g", "-Dapp.http.proxyHost=q"]

@@ -1,4 +1,4 @@
-"""Whole runs of a user who has proxies everywhere. Only the proxy that the test sets on purpose reaches a node."""
+"""Whole runs of a user whose shell has proxies and other settings. A node gets only what was chosen or passed."""
 
 import io
 import json
@@ -22,8 +22,10 @@ from support.toys.reporting_store import SERVER
 
 ADAPTER = ("--system", ROOT / "tests/support/toys/reporting_store.py")
 CHOSEN = {"ftp_proxy": "http://127.0.0.1:7"}
-OWN = {"BACKUP_URL": "backup", "KC_PROXY": "edge"}
-SHELL = {"http_proxy": PROXY, "HTTPS_PROXY": PROXY, "All_Proxy": PROXY, "no_proxy": "localhost", "FORCE_COLOR": "1"}
+PASSED = {"BACKUP_URL": "passed-value"}
+GIVEN = CHOSEN | PASSED
+OWN = {"KC_PROXY": "edge", "FORCE_COLOR": "1"}
+SHELL = {"http_proxy": PROXY, "HTTPS_PROXY": PROXY, "All_Proxy": PROXY, "no_proxy": "localhost"}
 
 CLIENT = """
 import json, os, socket, sys
@@ -44,10 +46,14 @@ def run(tmp_path, monkeypatch):
     (tmp_path / "client.py").write_text(CLIENT)
 
     def run(*words, **more):
-        variables = {**os.environ, **SHELL, **OWN, "CHOSEN_PROXY": CHOSEN["ftp_proxy"], **more}
+        variables = {**os.environ, **SHELL, **OWN, **PASSED, "CHOSEN_PROXY": CHOSEN["ftp_proxy"]}
+        variables |= {"SPLITBRAIN_PASS_ENV": "BACKUP_*", **more}
         options = ("--nemesis", "none", "--time-limit", 1, "--rate", 20, "--concurrency", 1, "--directory", "run")
         done = run_forked("run", *words, *options, cwd=tmp_path, env=variables)
         assert done.returncode == 0, done.stdout + done.stderr
+        results = (tmp_path / "run/results.json").read_text()
+        assert {*json.loads(results)["passed_variables"]} & {*SHELL, *OWN, *PASSED} == {*PASSED}
+        assert PASSED["BACKUP_URL"] not in results
         text = "\n".join([done.stderr, *(log.read_text() for log in tmp_path.rglob("*.log"))])
         seen = {label: json.loads(found) for label, found in re.findall(r"variables (\w+) (\{.*\})", text)}
         return seen, done.stderr
@@ -71,7 +77,7 @@ def test_local_nodes_and_client_processes(run):
         pytest.skip(reason)
     client = f"{sys.executable} client.py"
     seen, _ = run(*ADAPTER, "--env", "local", "--nodes", 1, "--client", client, REPORTING_RUNS_COMMAND="1")
-    assert seen == {**dict.fromkeys(("setup", "node", "command"), OWN | CHOSEN), "client": OWN}
+    assert seen == {**dict.fromkeys(("setup", "node", "command"), GIVEN), "client": OWN | PASSED}
 
 
 @pytest.mark.integration
@@ -79,7 +85,31 @@ def test_simulated_programs(run):
     if reason := support.why_unavailable():
         pytest.skip(reason)
     seen, _ = run(*ADAPTER, "--env", "sim", "--nodes", 1)
-    assert seen == dict.fromkeys(("setup", "node"), OWN | CHOSEN)
+    assert seen == dict.fromkeys(("setup", "node"), GIVEN)
+
+
+NEEDY_ADAPTER = """
+import splitbrain
+
+class Needy(splitbrain.System):
+    def command(self, node, nodes):
+        return [node.python, "-c", "import os; os.environ['KV_NEEDED']"]
+
+    def client(self, node, nodes):
+        raise AssertionError("no node is ready")
+"""
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("command", [("run", "--nemesis", "none", "--system"), ("try",)])
+def test_a_node_that_does_not_start_leads_to_the_setting(tmp_path, command):
+    if reason := support.why_unavailable():
+        pytest.skip(reason)
+    (tmp_path / "needy.py").write_text(NEEDY_ADAPTER)
+    variables = {**os.environ, "KV_NEEDED": "1", "TMPDIR": str(tmp_path)}
+    done = run_forked(*command, "needy.py", "--env", "sim", "--nodes", 1, cwd=tmp_path, env=variables)
+    assert "KV_NEEDED" in done.stdout
+    assert "SPLITBRAIN_PASS_ENV" in done.stdout + done.stderr
 
 
 @pytest.mark.local
@@ -92,19 +122,19 @@ def test_nodes_on_a_machine_whose_login_has_proxies(run, tmp_path, own_home):
         (machines["n1"].keys.directory / "bin/sudo").write_text(f'#!/bin/sh\nshift\nexec env {assignments} "$@"\n')
         words = (*ADAPTER, "--env", "ssh", "--hosts", hosts_option(machines), *machines["n1"].options())
         seen, _ = run(*words, REPORTING_RUNS_COMMAND="1")
-    assert seen == dict.fromkeys(("setup", "node", "command"), CHOSEN | {"KC_PROXY": "login"})
+    assert seen == dict.fromkeys(("setup", "node", "command"), GIVEN)
 
 
 @pytest.mark.docker
 def test_nodes_in_the_node_image(run):
     seen, _ = run(*ADAPTER, "--env", "docker", "--nodes", 1, REPORTING_RUNS_COMMAND="1")
-    assert seen == dict.fromkeys(("setup", "node", "command"), CHOSEN)
+    assert seen == dict.fromkeys(("setup", "node", "command"), GIVEN)
 
 
 @pytest.mark.docker
 def test_nodes_in_an_image_of_the_adapter(run, image):
     seen, _ = run(*ADAPTER, "--env", "docker", "--nodes", 1, REPORTING_RUNS_COMMAND="1", REPORTING_IMAGE=image)
-    assert seen == dict.fromkeys(("setup", "node", "command"), CHOSEN | {"KC_PROXY": "image"})
+    assert seen == dict.fromkeys(("setup", "node", "command"), GIVEN | {"KC_PROXY": "image"})
 
 
 @pytest.mark.docker
@@ -118,8 +148,8 @@ def test_the_services_of_a_compose_project(run, image, tmp_path):
     }
     section = {"nodes": ["kv"], "port": 7000, "jobs": ["job"], "client": f"{sys.executable} client.py"}
     seen, _ = run("--compose", write_project(tmp_path, services, section), "--workload", "register")
-    expected = {"ftp_proxy": PROXY, "KC_PROXY": "image"}
-    assert seen == {**dict.fromkeys(("job", "helper", "node"), expected), "client": OWN}
+    expected = {"ftp_proxy": PROXY, "KC_PROXY": "image", **PASSED}
+    assert seen == {**dict.fromkeys(("job", "helper", "node"), expected), "client": OWN | PASSED}
 
 
 @pytest.mark.docker
@@ -133,5 +163,5 @@ def test_an_attached_container_keeps_its_proxy_but_a_command_in_it_does_not(run,
         seen, notices = run(*words, REPORTING_RUNS_COMMAND="1", REPORTING_IS_FORMED="1")
     finally:
         on_engine(lambda client: resources.remove_container(client, name))
-    assert seen["command"] == CHOSEN | {"KC_PROXY": "image"}
+    assert seen["command"] == GIVEN | {"KC_PROXY": "image"}
     assert any(name in line and "HTTPS_PROXY" in line for line in notices.splitlines())

@@ -24,6 +24,7 @@ WORDS = "zqseven horse"
 """A password that a signature would keep, since it has no digit."""
 SHELL = {
     "DB_PASSWORD": WORDS,
+    "SPLITBRAIN_PASS_ENV": "BACKUP_URL DB_PASSWORD LICENCE",
     "BACKUP_URL": f"https://app:{MARK}-url-7391@backup.invalid/kv",
     "LICENCE": f"{MARK}unnamed7391",
     "SETTING": f"{MARK}-setting-7391",

@@ -121,6 +121,10 @@ def test_the_guest_gets_what_the_adapter_uses_whatever_the_shell_is_like(tmp_pat
     subprocess.run([sys.executable, "-m", "compileall", "-q", tmp_path], check=True)
     assert find_adapter_needs("../own.py:Own") == (test, needs)
 
+    monkeypatch.setenv("SPLITBRAIN_PASS_ENV", "OWN_T*")
+    passed = {"OWN_TOKEN": "secret", "SPLITBRAIN_PASS_ENV": "OWN_TOKEN"}
+    assert find_adapter_needs("../own.py:Own")[1].variables == {"OWN_MODE": "fast", **passed}
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("extra", "named"), [(["lib/b.jar"], "lib/b.jar"), ("a.jar", "a.jar"), (["~"], "home")])

@@ -50,6 +50,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation, next_member_name
 from splitbrain.harness.nodes.runtime import Connection, Connections, Origin
 from splitbrain.harness.nodes.timeouts import read_timeouts
+from splitbrain.harness.nodes.variables import add_passed_variables, list_local_names
 from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
@@ -92,6 +93,7 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         has_disk_faults: bool,
     ) -> None:
         super().__init__(nodes, say, seed)
+        self.passed_variables = list_local_names()
         self._system = system
         self._system_name = system_name
         self._keywords = keywords
@@ -265,7 +267,7 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         commands, variables = await self._describe(AdapterSide.read_commands, target.location, target.is_upgraded)
         self._note_answers(commands=commands, variables=variables)
         await self.crashes.record(node)
-        target.start(commands, variables)
+        target.start(commands, add_passed_variables(variables))
 
     def _note_answers(self, **answers: object) -> None:
         """The adapter answers in another process, but this process must hide the secrets in its answers."""
@@ -335,7 +337,7 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         with target.host.disk.maintenance():
             target.write_files(files)
             for command in commands:
-                await target.run_setup_command(command, variables, self._system.startup_timeout_s)
+                await target.run_setup_command(command, add_passed_variables(variables), self._system.startup_timeout_s)
 
     async def find_files(self, node: Node, kind: str, pattern: str) -> Sequence[str]:
         with _as_failure(node):

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from splitbrain.harness.agent import libc
-from splitbrain.harness.agent.variables import merge_variables
+from splitbrain.harness.agent.variables import remove_proxies, select_variables
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.sim.programs.channel import Channel
 from splitbrain.harness.environments.sim.programs.command import PythonCommand
@@ -85,8 +85,10 @@ class Launcher:
         self._directories = directories
         self._addresses = dict(addresses)
         self._descriptors = [os.open(directory, os.O_RDONLY | os.O_DIRECTORY) for directory in directories]
-        self._inherited = merge_variables(os.environ, {})
-        self._environ_file = create_environ_file(self._inherited)
+        self._shell = remove_proxies(os.environ)
+        self._inherited = select_variables(os.environ)
+        self._adapter_environ_file = create_environ_file(self._shell)  # the adapter and its clients keep the shell
+        self._node_environ_file = create_environ_file(self._inherited)
         self._preloads: dict[object, Sequence[str]] = {}
 
     def to_real_path(self, path: str) -> str:
@@ -110,7 +112,7 @@ class Launcher:
         local = [place for place in places if not place.startswith("/") or place.startswith(DIRECTORY_PREFIX)]
         if shared := [place for place in places if place not in local]:
             variables["PYTHONPATH"] = ":".join(shared)
-        hidden = frozenset({*self._inherited, *command.variables, "TMPDIR"} - variables.keys())
+        hidden = frozenset({*self._shell, *command.variables, "TMPDIR"} - variables.keys())
         return Interpreter(command.executable, command.flags, tuple(sorted(variables.items())), hidden), local
 
     def prepare(self, command: PythonCommand, index: int) -> Launch:
@@ -130,7 +132,8 @@ class Launcher:
 
     def start(self, launch: Launch, host: Node, pid: int, seed: int, log: int, handler: CallHandler) -> Channel:
         """Fork the process. It runs its first step when it gets the next message."""
-        channel = launch.server.fork([self._environ_file, log, *self._descriptors], handler)
+        environ_file = self._adapter_environ_file if launch.has_harness_socket else self._node_environ_file
+        channel = launch.server.fork([environ_file, log, *self._descriptors], handler)
         variables = {**self._inherited, **launch.variables} if launch.executable else dict(launch.variables)
         channel.send(
             {
@@ -157,7 +160,7 @@ class Launcher:
     def close(self) -> None:
         self.cpu.release()
         self.lease.release()
-        for descriptor in (self._environ_file, *self._descriptors):
+        for descriptor in (self._adapter_environ_file, self._node_environ_file, *self._descriptors):
             os.close(descriptor)
 
 
