@@ -17,6 +17,7 @@ class Engine:
     def __init__(self) -> None:
         self.images = {"base": "sha256:1"}
         self.created = {}
+        self.built_for = {}
         self.built = []
         self.sources = {"splitbrain/__init__.py": b""}
 
@@ -26,6 +27,8 @@ class Engine:
             return "\n".join(f"{tag.partition(':')[2]} {time}" for tag, time in self.created.items())
         if name not in self.images:
             raise ProgramFailure("docker", "", "no such image")
+        if "Labels" in " ".join(arguments):
+            return self.built_for.get(name, "")
         return self.images.pop(name) if verb == "rm" else self.images[name]
 
     def run_program(self, command, *_):
@@ -59,12 +62,14 @@ def test_it_is_built_again_only_if_its_contents_change(engine):
     assert len(tags) == 4
 
 
-def test_a_build_removes_only_old_images(engine):
-    old, recent = f"{image.NAME}:old", f"{image.NAME}:recent"
-    engine.created = {old: "2020-01-02 03:04:05 +0100 CET", recent: f"{datetime.now(UTC):%Y-%m-%d %H:%M:%S %z} UTC"}
+def test_a_build_removes_only_old_images_of_its_own(engine):
+    old, recent, child, mine = (f"{image.NAME}:{tag}" for tag in ("old", "recent", "child", "mine"))
+    engine.created = dict.fromkeys((old, child, mine), "2020-01-02 03:04:05 +0100 CET")
+    engine.created[recent] = f"{datetime.now(UTC):%Y-%m-%d %H:%M:%S %z} UTC"
+    engine.built_for = {old: old, recent: recent, child: old}
     engine.images |= dict.fromkeys(engine.created, "sha256:4")
     image.ensure_image("base", [], print)
-    assert (old in engine.images, recent in engine.images) == (False, True)
+    assert engine.created.keys() - engine.images.keys() == {old}
 
 
 @pytest.mark.parametrize(

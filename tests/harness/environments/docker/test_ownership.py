@@ -7,7 +7,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from splitbrain.harness.commands.container import image as container_image
 from splitbrain.harness.environments.docker import attach, resources
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.environment import remove_run
@@ -41,24 +40,6 @@ def test_heal_leaves_containers_that_have_taken_the_names_of_an_attached_run(mon
     attach.restore(client, "agent", "SB-", "kv", None, was_stopped=True)
     assert client.api.remove_container.called == is_agent_ours
     assert not client.api.restart.called
-
-
-BUILT_FOR = {"old": "splitbrain-container:old", "child": "splitbrain-container:old", "mine": ""}
-
-
-def test_the_command_container_removes_only_the_tag_for_which_it_has_built_an_image(monkeypatch):
-    removed = []
-
-    def docker(*words):
-        if words[1] == "ls":
-            return "\n".join(f"{tag} 2020-01-01 00:00:00 +0000 UTC" for tag in BUILT_FOR)
-        if words[1] == "rm":
-            removed.append(words[-1])
-        return BUILT_FOR[words[-1].partition(":")[2]]
-
-    monkeypatch.setattr(container_image, "docker", docker)
-    container_image._remove_superseded("splitbrain-container:new", print)
-    assert removed == ["splitbrain-container:old"]
 
 
 STAND_IN = """#!/bin/sh
