@@ -31,6 +31,8 @@ _INCIDENTAL_NAME = (
 """Variables that describe the machine or the session, such as `HOME` and `VIRTUAL_ENV`."""
 _VERSION_NAME = r"(?:^|_)(?:SHA|COMMIT|REVISION|VERSION|DIGEST)$"
 """Variables such as `GIT_SHA`, whose values look random, but say what was tested."""
+_LIST_OF_NAMES = "SPLITBRAIN_PASS_ENV"
+"""Despite the word `PASS`, this variable holds only the names of other variables, which reports must show."""
 _SWITCH = r"(?i)true|false|none|null|(?:en|dis)abled?|required?|optional|trust|simple|plain|scram-sha-\d+"
 
 COMMON_WORDS = frozenset(
@@ -59,7 +61,7 @@ def is_secret(name: str, value: str) -> bool:
 
 def names_setting(name: str) -> bool:
     """Return whether a name such as `password_file` only says something about a secret."""
-    return name in ("PWD", "OLDPWD") or re.search(_SETTING_NAME, _split_name(name)) is not None
+    return name in ("PWD", "OLDPWD", _LIST_OF_NAMES) or re.search(_SETTING_NAME, _split_name(name)) is not None
 
 
 def _split_name(name: str) -> str:
@@ -86,7 +88,7 @@ def judge_variable(name: str, value: str) -> Secrecy | None:
     if is_secret(name, value):
         return Secrecy.CERTAIN
     is_word = re.fullmatch("[a-z]+", value) and len(value) < _MIN_WORD_LENGTH
-    if len(value) < MIN_LENGTH or is_word or re.search(_VERSION_NAME, name):
+    if len(value) < MIN_LENGTH or is_word or name == _LIST_OF_NAMES or re.search(_VERSION_NAME, name):
         return None
 
     is_phrase = re.fullmatch(r"[A-Za-z][a-z_. -]+", value) and len(value) < _MIN_PHRASE_LENGTH

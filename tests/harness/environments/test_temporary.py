@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import shutil
 import signal
 import subprocess
@@ -13,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned, remove_all_abandoned
+from support.processes.scratch import abandon
 
 PREFIX = "splitbrain-test-"
 
@@ -60,14 +60,6 @@ def test_a_directory_is_removed_only_after_its_owner_has_died() -> None:
     assert not path.exists()
 
 
-def abandon(prefix: str = PREFIX) -> Path:
-    """Return a scratch directory with a subdirectory, as its owner would leave it if it were killed."""
-    scratch = ScratchDirectory(prefix)
-    (scratch.path / "run").mkdir()
-    os.close(scratch._descriptor)
-    return scratch.path
-
-
 @pytest.mark.parametrize("kind", ["base", "local", "scratch", "sim", "worker"])
 def test_a_directory_that_only_has_our_name_is_kept(tmp_path: Path, kind: str) -> None:
     notes = tmp_path / f"splitbrain-{kind}-results" / "notes"
@@ -76,8 +68,8 @@ def test_a_directory_that_only_has_our_name_is_kept(tmp_path: Path, kind: str) -
     assert notes.exists()
 
 
-def test_our_directory_is_kept_once_renamed_and_so_is_a_copy_under_its_old_name() -> None:
-    path = abandon()
+def test_our_directory_is_kept_once_renamed_and_so_is_a_copy_under_its_old_name(tmp_path: Path) -> None:
+    path = abandon(PREFIX, tmp_path)
     renamed = path.rename(f"{path}-kept")
     shutil.copytree(renamed, path)
     assert removed() == []
@@ -100,7 +92,7 @@ def test_an_owner_can_remove_its_directory() -> None:
 
 
 def test_a_directory_that_cannot_be_removed_is_named_and_left_for_later(tmp_path, monkeypatch) -> None:
-    busy, idle = abandon("splitbrain-worker-"), abandon("splitbrain-worker-")
+    busy, idle = (abandon("splitbrain-worker-", tmp_path) for _ in range(2))
     rmtree = shutil.rmtree
 
     def remove_unless_busy(path):

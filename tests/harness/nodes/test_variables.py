@@ -5,6 +5,7 @@ import pytest
 from splitbrain.harness.commands.container.arguments import select_variables
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.variables import PASS_VARIABLE, add_passed_variables, read_passed_variables
+from splitbrain.harness.safety.secrecy import judge_variable
 
 
 @pytest.fixture(autouse=True)
@@ -50,3 +51,7 @@ def test_the_nodes_of_the_command_container_get_both_kinds_of_named_variables(mo
     variables = select_variables(["MODE=fast"])
     assert {"KV_A", "KV_B", "MODE=fast", f"{PASS_VARIABLE}=KV_* MODE"} <= {*variables}
     assert "RUST_LOG" not in variables
+
+
+def test_the_setting_is_not_taken_for_a_password():
+    assert judge_variable(PASS_VARIABLE, "KV_MODE") is None

@@ -23,6 +23,7 @@ from splitbrain.harness.stored_runs.files import Assignment, load_row
 from splitbrain.harness.stored_runs.jobs import Cell
 from support import SUPPORT
 from support.processes.local_commands import run_command
+from support.processes.scratch import abandon
 from support.processes.waiting import eventually
 from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, Rows, started, summary, the_campaign
 from support.toys.single_server import SERVER
@@ -139,7 +140,7 @@ def test_a_directory_that_cannot_be_removed_costs_no_run(run_on_worker, rows, tm
     def refuse(path):
         raise OSError(errno.EBUSY, "Device or resource busy")
 
-    (tmp_path / "splitbrain-worker-dead" / "run").mkdir(parents=True)
+    abandon("splitbrain-worker-", tmp_path)
     monkeypatch.setattr("shutil.rmtree", refuse)
     assert run_on_worker(rows("valid")).row.verdict == "valid"
 

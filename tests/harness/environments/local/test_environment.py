@@ -13,6 +13,7 @@ from splitbrain.harness.environments.local.environment import LocalEnvironment, 
 from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems.base import System
+from support.processes.scratch import abandon
 
 Ask = Callable[[AgentEnvironment, str, str], Awaitable[str]]
 Answer = Callable[[AgentEnvironment, str, str, str], Awaitable[None]]
@@ -115,8 +116,7 @@ def test_temporary_directories_are_removed_also_those_of_dead_harnesses(
     echo: System, session: Session, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    left = tmp_path / "splitbrain-local-left"
-    (left / "n1").mkdir(parents=True)
+    left = abandon("splitbrain-local-", tmp_path)
     said: list[str] = []
 
     async def test() -> None:
