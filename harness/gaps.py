@@ -138,7 +138,6 @@ def derive_warnings(gaps: Iterable[Gap]) -> dict[str, str]:
     - `project`: The Compose project has a risky setting.
     - `subnet`: The subnet of the Compose project was not free.
     - `service NAME`: Something is wrong with this helper.
-    - `proxy`: An attached container has a proxy, through which it could bypass a partition.
     - `missing files`: The virtual machine lacks a file that a program may need.
     - `closing-faults`: A fault that `--closing-faults` names in order to read every node's copy is impossible.
     - `look-for`: The run failed, but not in the way that `--look-for` names.

@@ -44,6 +44,7 @@ splitbrain-night:
   variables:
     DOCKER_HOST: tcp://docker:2375
     DOCKER_TLS_CERTDIR: ""
+    SPLITBRAIN_PUBLISH_PORTS: "1"  # clients reach the nodes through ports of the service `docker`
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule"
   script:

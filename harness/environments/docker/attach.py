@@ -28,7 +28,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit
-from splitbrain.harness.agent.variables import is_proxy
+from splitbrain.harness.agent.variables import is_proxy, select_variables
 from splitbrain.harness.environments.base import Node, Obstacle, Shutdown
 from splitbrain.harness.environments.docker import containers, engine, resources
 from splitbrain.harness.environments.docker.base import agent_container
@@ -43,13 +43,20 @@ from splitbrain.harness.environments.real.environment import CHAIN_PREFIX
 from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
+from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation
+from splitbrain.harness.nodes.variables import PASS_VARIABLE, read_patterns
 from splitbrain.harness.nodes.warnings import TEARDOWN
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import ask_adapter
 
 if TYPE_CHECKING:
     from docker import DockerClient
+
+_BYPASSED_BY_PROXY = frozenset(
+    {Capability.PARTITION, Capability.PACKET_LOSS, Capability.PACKET_QUEUE, Capability.PACKET_DUPLICATE}
+)
+"""These faults affect only the packets that nodes send to each other directly."""
 
 _TARGET_LABEL = "splitbrain.beside"
 """The label of a sidecar that holds the id of the container whose network it has joined."""
@@ -195,6 +202,13 @@ def restore(
     return changes
 
 
+def _list_undeclared_proxies(details: Mapping[str, Any]) -> list[str]:
+    """Return the container's variables that name a proxy, except those that the user lets nodes have."""
+    variables = read_variables(details)
+    proxies = {name for name, value in variables.items() if value and is_proxy(name) and "no_" not in name.lower()}
+    return sorted(proxies - select_variables(variables, read_patterns()).keys())
+
+
 class AttachEnvironment(UnmodifiedImageEnvironment):
     """A cluster that the harness did not create. `hosts` maps each node to the name of its container."""
 
@@ -216,6 +230,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         self._filters.lock = asyncio.Lock()
         self._stopped: set[Node] = set()
         self._details: dict[Node, Mapping[str, Any]] = {}
+        self._proxy_obstacles: Mapping[str, str] = {}
         """The engine's description of each container at the beginning of the run."""
 
     @classmethod
@@ -266,14 +281,20 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         await gather_all(map(self._require_open_port, self.nodes))
 
     async def _read_details(self) -> None:
-        """Fill `_details`, and warn of proxies, which cannot be taken from a container that is running."""
+        """Fill `_details`. A proxy cannot be taken from a running container, so it rules out faults of the network."""
         for node in self.nodes:
             details = await self._call_engine("look at", node, lambda client, name: client.api.inspect_container(name))
             self._details[node] = details
-            names = [name for name, value in read_variables(details).items() if value and is_proxy(name)]
-            if proxies := [name for name in names if "no_" not in name.lower()]:
-                problem = f"the container {self._hosts[node]} has a proxy, through which it could bypass a partition"
-                self.warnings.add("proxy", problem, f"create it without {', '.join(proxies)}")
+            if proxies := ", ".join(_list_undeclared_proxies(details)):
+                problem = f"the container {self._hosts[node]} could bypass the fault through its proxy"
+                advice = (
+                    f"create it without {proxies}, or allow these in {PASS_VARIABLE}"
+                )
+                self._proxy_obstacles = dict.fromkeys(_BYPASSED_BY_PROXY, f"{problem}: {advice}")
+                self.capabilities -= _BYPASSED_BY_PROXY
+
+    async def find_obstacles(self) -> Mapping[str, str]:
+        return {**await super().find_obstacles(), **self._proxy_obstacles}
 
     def _override_command_variables(self, node: Node) -> Mapping[str, str | None]:
         chosen = ask_adapter(self._system, "variables", *self._adapter_arguments(node))

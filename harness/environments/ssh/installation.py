@@ -30,6 +30,7 @@ command -v python3 >/dev/null || exit 0
 exec python3 -c 'import sys, sysconfig
 print(*sys.version_info[:2], sysconfig.get_config_var("SOABI"), sys.executable)'
 """
+# This mark differs from that of a `ScratchDirectory`. The directory has no lock, and would otherwise seem abandoned.
 _CREATE_DIRECTORY_SCRIPT = """
 mkdir -m 0700 -- "$1"
 cd "$1"

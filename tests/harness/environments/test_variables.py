@@ -160,8 +160,28 @@ def test_an_attached_container_keeps_its_proxy_but_a_command_in_it_does_not(run,
     try:
         on_engine(lambda client: next(client.api.logs(name, stream=True)))
         words = (*ADAPTER, "--env", "attach", "--hosts", f"n1=container:{name}")
-        seen, notices = run(*words, REPORTING_RUNS_COMMAND="1", REPORTING_IS_FORMED="1")
+        seen, _ = run(*words, REPORTING_RUNS_COMMAND="1", REPORTING_IS_FORMED="1")
     finally:
         on_engine(lambda client: resources.remove_container(client, name))
     assert seen["command"] == GIVEN | {"KC_PROXY": "image"}
-    assert any(name in line and "HTTPS_PROXY" in line for line in notices.splitlines())
+
+
+@pytest.mark.docker
+def test_attached_containers_with_a_proxy_are_partitioned_only_if_the_user_allows_the_proxy(tmp_path, image):
+    names = [f"splitbrain-test-{secrets.token_hex(4)}" for _ in range(2)]
+    command = ["python3", "-c", SERVER, "node", "7000"]
+    hosts = ",".join(f"n{number}=container:{name}" for number, name in enumerate(names, 1))
+    words = ("run", *ADAPTER, "--env", "attach", "--hosts", hosts, "--nemesis", "partition", "--interval", 0.3)
+    variables = {**os.environ, "CHOSEN_PROXY": "", "REPORTING_IS_FORMED": "1"}
+    try:
+        for name in names:
+            on_engine(lambda client, name=name: client.containers.run(image, command, name=name, detach=True))
+            on_engine(lambda client, name=name: next(client.api.logs(name, stream=True)))
+        refused = run_forked(*words, "--time-limit", 1, cwd=tmp_path, env=variables)
+        variables["SPLITBRAIN_PASS_ENV"] = "*_proxy *_PROXY"
+        allowed = run_forked(*words, "--time-limit", 1, "--json", cwd=tmp_path, env=variables)
+    finally:
+        for name in names:
+            on_engine(lambda client, name=name: resources.remove_container(client, name))
+    assert (refused.returncode, "SPLITBRAIN_PASS_ENV" in refused.stderr) == (254, True), refused.stderr
+    assert {fault["fault"] for fault in json.loads(allowed.stdout)["faults"]} == {"partition"}
