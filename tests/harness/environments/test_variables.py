@@ -178,10 +178,11 @@ def test_attached_containers_with_a_proxy_are_partitioned_only_if_the_user_allow
             on_engine(lambda client, name=name: client.containers.run(image, command, name=name, detach=True))
             on_engine(lambda client, name=name: next(client.api.logs(name, stream=True)))
         refused = run_forked(*words, "--time-limit", 1, cwd=tmp_path, env=variables)
-        variables["SPLITBRAIN_PASS_ENV"] = "*_proxy *_PROXY"
+        variables["SPLITBRAIN_PASS_ENV"] = "*_[Pp]roxy *_PROXY"
         allowed = run_forked(*words, "--time-limit", 1, "--json", cwd=tmp_path, env=variables)
     finally:
         for name in names:
             on_engine(lambda client, name=name: resources.remove_container(client, name))
     assert (refused.returncode, "SPLITBRAIN_PASS_ENV" in refused.stderr) == (254, True), refused.stderr
+    assert allowed.returncode != 254, allowed.stderr
     assert {fault["fault"] for fault in json.loads(allowed.stdout)["faults"]} == {"partition"}
