@@ -10,6 +10,12 @@ from typing import NamedTuple
 
 from splitbrain.checkers.history.operation import Operation
 
+CLOCK_OPERATIONS = frozenset({"bump", "strobe", "bump-clock", "strobe-clock", "start-clock"})
+"""The operations by which Jepsen's nemesis and our built-in fault `clock` change clocks.
+
+The operation of a custom fault is `start-NAME`, and no custom fault may be called `clock`.
+"""
+
 _CACHE_NS = 1e9
 """How long a node may keep using a time that it has read. Many servers read their clock only once per tick."""
 
@@ -84,8 +90,3 @@ def _find_worst_node(
             by_node[clock.node].append(clock)
     totals = [(sum(map(measure_ns, own)), own) for own in by_node.values()]
     return max(totals, key=lambda total: total[0], default=(0.0, []))
-
-
-def is_named_like_clock_fault(name: str) -> bool:
-    """Return whether the name suggests a clock fault, as those of Jepsen do: `bump-clock`, `strobe` and so on."""
-    return any(word in name for word in ("clock", "skew", "bump", "strobe"))

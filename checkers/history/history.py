@@ -21,7 +21,7 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.clocks import WrongClock, is_named_like_clock_fault
+from splitbrain.checkers.history.clocks import CLOCK_OPERATIONS, WrongClock
 from splitbrain.checkers.history.columnar.arrays import group_by_key
 from splitbrain.checkers.history.columnar.codes import TYPE_BITS
 from splitbrain.checkers.history.columnar.columns import (
@@ -76,7 +76,7 @@ class Faults(NamedTuple):
         if self.wrong_clocks is not None:
             return None
         # Jepsen's text formats give no fault a name.
-        suspects = (fault for fault in self.events if fault.name == NEMESIS or is_named_like_clock_fault(fault.name))
+        suspects = (fault for fault in self.events if fault.name == NEMESIS or fault.name in CLOCK_OPERATIONS)
         return next(suspects, None)
 
 

@@ -195,7 +195,7 @@ def _require_times(history: History) -> None:
 
 
 def _list_wrong_clocks(history: History) -> Sequence[WrongClock]:
-    """Return the wrong clocks in the run's ledger. Without a ledger, any fault with a telling name is suspected."""
+    """Return the wrong clocks in the run's ledger. Without a ledger, a clock operation has an unknown size."""
     fault = history.faults.find_clock_fault()
     if fault is not None:
         return [suspect_clock(history, fault.rank)]

@@ -56,6 +56,7 @@ from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.history import INTERRUPTED, list_successful_nodes, read_calls, recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.systems.checks import HasCaveats
+from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.workloads.base import MayTestNothing
 from splitbrain.harness.workloads.leases import has_seen_expiry
 
@@ -338,7 +339,8 @@ def _find_caveat(test: Test, events: Sequence[Event], onset_s: float) -> str | N
         return None
     tuning = test.settings()
     earlier = (fault for fault in recorded_faults(events) if fault.start.invoked_ns / 1e9 <= onset_s)
-    caveats = (system.find_caveat(tuning, fault.name, fault.asked) for fault in earlier)
+    custom = list_custom_faults(system)
+    caveats = (system.find_caveat(tuning, fault.name, fault.asked) for fault in earlier if fault.name not in custom)
     return next(filter(None, caveats), None)
 
 

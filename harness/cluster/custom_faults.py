@@ -15,7 +15,7 @@ from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.cluster.repetition import Call, Calls, Repetition
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.systems.faults import SkipFault, has_stop, list_custom_faults, may_skew_clocks
+from splitbrain.harness.systems.faults import SkipFault, has_stop, list_custom_faults
 
 _RETRY_S = 0.5
 _POLL_S = 0.02
@@ -57,7 +57,7 @@ class CustomFaults:
         self._cluster = cluster
         self._environment = cluster.environment
         self._crashing = {name for name, fault in list_custom_faults(cluster.system).items() if fault.may_crash is True}
-        self._skewing = {name for name, fault in list_custom_faults(cluster.system).items() if may_skew_clocks(fault)}
+        self._skewing = {name for name, fault in list_custom_faults(cluster.system).items() if fault.may_skew_clocks}
         self._with_stop = {name for name, fault in list_custom_faults(cluster.system).items() if has_stop(fault)}
         self._holds: dict[Node, _Hold] = {}
         self._hold_counts = Counter[str]()

@@ -11,7 +11,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nodes.timeouts import require_seconds
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.faults import list_custom_faults, may_skew_clocks
+from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.leases import HasLeases
 
@@ -54,7 +54,7 @@ def can_await_expiry(test: Test, lease_s: float) -> bool:
 
 def list_clock_faults(system: System) -> set[str]:
     """Return the names of the faults after which a lease may last for any time, since a wrong clock has stamped it."""
-    return {ClockFault.name, *(name for name, fault in list_custom_faults(system).items() if may_skew_clocks(fault))}
+    return {ClockFault.name, *(name for name, fault in list_custom_faults(system).items() if fault.may_skew_clocks)}
 
 
 def choose_long_outage_s(test: Test, system: System | type[System]) -> float | None:

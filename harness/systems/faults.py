@@ -12,7 +12,6 @@ from itertools import filterfalse
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from splitbrain.checkers.history.clocks import is_named_like_clock_fault
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.checks import accepts_arguments, format_default_name, validate_stress_settings
@@ -73,9 +72,9 @@ class Fault:
     """How long one call of `start` or `stop` may take."""
     may_crash: bool = False
     """Whether a target node may crash, or refuse to start, while the fault is active. It is started afterwards."""
-    may_skew_clocks: bool | None = None
+    may_skew_clocks: bool = False
     """Whether the fault may make clocks wrong. From then on, any lease may end early, and under eventual
-    consistency any delete may lose. By default, this is true if the name contains `clock`, `skew`, `bump` or `strobe`.
+    consistency any delete may lose.
     """
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {}
     """Like the adapter's, but only for the profile `points-actions`: settings that divide the work into many steps. In
@@ -119,11 +118,6 @@ def has_stop(fault: type[Fault] | Fault) -> bool:
     """Return whether the fault has anything to undo."""
     cls = fault if isinstance(fault, type) else type(fault)
     return cls.stop is not Fault.stop
-
-
-def may_skew_clocks(fault: type[Fault] | Fault) -> bool:
-    """Return what the fault declares. Adapters that are older than the declaration rely on the fault's name."""
-    return is_named_like_clock_fault(fault.name) if fault.may_skew_clocks is None else bool(fault.may_skew_clocks)
 
 
 def is_added_action(entry: object) -> bool:

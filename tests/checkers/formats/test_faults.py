@@ -15,6 +15,8 @@ LINES = {"history.edn": "{{:process {}, :type :{}, :f :{}, :value {}}}\n", "hist
     [
         ("history.edn", "bump", "valid"),
         ("history.edn", "kill", "invalid"),
+        ("history.edn", "bump-epoch", "invalid"),
+        ("history.edn", "start-bump", "invalid"),
         ("history.txt", "strobe-clock", "valid"),
         ("history.txt", None, "invalid"),
     ],

@@ -63,8 +63,14 @@ def test_an_error_that_a_node_has_kept_ends_with_its_next_start():
     assert run.verdict == "invalid"
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("fault", "is_excused"), [("bump-version", False), ("ntp", True), ("skew", True)])
+@pytest.mark.parametrize(
+    ("fault", "is_excused"),
+    [
+        pytest.param("bump-version", False, marks=pytest.mark.integration),
+        pytest.param("clock-skew", False, marks=pytest.mark.slow),
+        pytest.param("ntp", True, marks=pytest.mark.slow),
+    ],
+)
 def test_a_custom_fault_says_whether_it_may_skew_clocks(fault, is_excused):
     run = play("Deaf", f"start {fault} on n1", f"stop {fault}", *RESTART)
     assert run.verdict == ("valid" if is_excused else "invalid")

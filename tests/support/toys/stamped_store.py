@@ -118,8 +118,6 @@ class Anchored(Plain):
 
 
 class BumpVersion(splitbrain.Fault):
-    may_skew_clocks = False
-
     def start(self, node, nodes):
         return "done"
 
@@ -129,7 +127,7 @@ class Ntp(BumpVersion):
 
 
 class Skew(BumpVersion):
-    may_skew_clocks = None
+    name = "clock-skew"
 
 
 class Deaf(Plain):
