@@ -60,6 +60,8 @@ PRINTED_LINES = "output.jsonl"
 SECRET_PLACES = "secret-places.json"
 """Where the files of a run without results have secrets; see `stored_runs.occurrences`."""
 
+FATAL_LINES = "fatal-lines.log"
+"""The lines of a node's logs that match a fatal pattern, in its directory."""
 LOG_TIMES = "log-times.json"
 """When a real node printed what, in its directory; see `environments.log_times`."""
 

@@ -26,6 +26,7 @@ BENCHMARKS = ROOT / "benchmarks"
         "client_process.py --seconds 0.5 --repeat 1",
         "link_layer_cost.py --row library --runs 1 --seconds 1",
         "load_generator.py --seconds 0.5 --repeat 1",
+        "log_search.py --megabytes 1",
         "mutants.py --mutant R4 --seeds 3",
         "raft.py --rounds 1 --seconds 0.2 --clients 1",
         "raft_core.py --writes 64",

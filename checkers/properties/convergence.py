@@ -7,8 +7,8 @@ A key may have several series of final reads, for example before and after a res
 take effect until the last series begins. That series has the last read of each process, unless the process crashed
 later, or a fault came between its read and the key's last.
 
-A delete that must win may still lose if wrong clocks explain that. A run lists them in its ledger. In a history without a
-ledger, the `CLOCK_OPERATIONS` count instead, and the result then names the operation.
+A delete that must win may still lose if wrong clocks explain that. A run lists them in its ledger. In a history
+without a ledger, the `CLOCK_OPERATIONS` count instead, and the result then names the operation.
 """
 
 from bisect import bisect_left

@@ -1,6 +1,6 @@
 """Read a node's log and its trace while they are written.
 
-Positions in a log count all bytes printed, including any that were removed since.
+While a node runs, its log keeps its length, but the middle of a long log reads as zeros (`supervisor.free_middle`).
 """
 
 from __future__ import annotations
@@ -9,15 +9,17 @@ import json
 import os
 import re
 import time
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
 from .measurements import MAX_LAST_LINES, ProcessExit
 from .panics import MAX_OUTPUT_BYTES, add_output
-from .processes.supervisor import EXIT_POSITIONS_FILE, HEAD_BYTES, MAX_GAP_BYTES, MAX_LINE_BYTES, find_gap, lock_log
+from .processes.supervisor import EXIT_POSITIONS_FILE
 
+MAX_LINE_BYTES = 1 << 16
+"""The patterns that trigger faults are matched against this much of a line."""
 _LAST_LINES_BYTES = 1 << 14
 _MAX_LOG_BACKLOG_BYTES = 1 << 20
 """Lines that are further than this from the end of the log are too old to trigger a fault, and are skipped."""
@@ -27,34 +29,23 @@ _MAX_TRACE_BACKLOG_BYTES = 1 << 18
 """Events that are further than this from the end of the file are too old to matter, and are skipped."""
 
 
-@contextmanager
-def _open_log(path: Path) -> Iterator[tuple[int, int, int]]:
-    """Yield the log's descriptor, the position of its end, and how many bytes were removed from it. Raises OSError."""
-    with path.open("rb") as log:
-        lock_log(log.fileno())
-        _, removed = find_gap(os.pread(log.fileno(), MAX_GAP_BYTES, HEAD_BYTES))
-        yield log.fileno(), os.fstat(log.fileno()).st_size + removed, removed
-
-
 def count_printed_bytes(path: Path) -> int:
     """Return the position of the end of the log; 0 if it cannot be read."""
     try:
-        with _open_log(path) as (_, end, _):
-            return end
+        return path.stat().st_size
     except OSError:
         return 0
 
 
 def _read_end(path: Path, start: int, before: int | None, max_bytes: int) -> str:
     """Return the end of what the log has between two positions; an empty string if it is gone or unreadable."""
+    end = count_printed_bytes(path)
+    if before is not None:
+        end = min(end, before)
+    size = max(0, min(end - start, max_bytes))
     try:
-        with _open_log(path) as (descriptor, end, removed):
-            end = end if before is None else min(end, before)
-            offset = end if end <= HEAD_BYTES else end - removed
-            if end > HEAD_BYTES >= offset:
-                return ""
-            size = max(0, min(offset, end - start, max_bytes))
-            return os.pread(descriptor, size, offset - size).decode(errors="replace")
+        with path.open("rb") as log:
+            return os.pread(log.fileno(), size, end - size).strip(b"\0").decode(errors="replace")
     except OSError:
         return ""
 
@@ -107,9 +98,10 @@ class LogFollower:
     def _read_new_lines(self) -> list[bytes]:
         """Return the complete lines that were appended since the last call."""
         try:
-            with _open_log(self._path) as (descriptor, end, removed):
+            with self._path.open("rb") as log:
+                end = os.fstat(log.fileno()).st_size
                 start = end if self._position is None else min(end, max(self._position, end - _MAX_LOG_BACKLOG_BYTES))
-                *lines, incomplete = os.pread(descriptor, end - start, start - removed).split(b"\n")
+                *lines, incomplete = os.pread(log.fileno(), end - start, start).split(b"\n")
         except FileNotFoundError:
             self._position = 0
             return []

@@ -22,6 +22,7 @@ from .background import PERIOD_S, resident_kilobytes
 from .crash_data import CrashData
 from .data_files import DataFiles
 from .layers import LINK, FaultLayers, find_obstacles
+from .log_search.searcher import Searcher
 from .logs import LogFollower, TraceFollower, add_logged_output, count_printed_bytes, read_last_lines
 from .measurements import (
     NO_ROLE,
@@ -102,6 +103,7 @@ class Agent:
         self._queue_process = Process(directory / "packets.pid")
         self._trace = TraceFollower(directory / "trace.jsonl")
         self._log = LogFollower(directory / _LOG_FILE)
+        self._searcher = Searcher(directory)
         self._probe_port: int = options.probe_port
         self._filters = Filters(options.prefix, options.control_port, options.probe_port)
         self._probe = Probe(self._address, options.probe_port)
@@ -169,6 +171,7 @@ class Agent:
         self._commands.kill_all(_DEADLINE_S)
         for process in (self._queue_process, self._slow_process, self._memory_process, self._node):
             process.kill(_DEADLINE_S)
+        self._searcher.remove(_DEADLINE_S)
         self._stray_data.close()
         self._data_files.remove_copies()
         if self._layers.has_proxy:
@@ -445,7 +448,7 @@ class Agent:
         The log is served from a snapshot, which is taken at offset 0.
         """
         if name == _LOG_FILE and not (offset and self._log_snapshot):
-            # read it whole, since it may be shortened between chunks
+            # read it whole, since its middle may be freed between chunks
             self._log_snapshot = read_log(self._directory / name)
         with io.BytesIO(self._log_snapshot) if name == _LOG_FILE else (self._directory / name).open("rb") as file:
             file.seek(offset)
@@ -550,6 +553,11 @@ class Agent:
     def follow_log(self, patterns: list[str], limit_s: float) -> dict[str, str]:
         """Wait up to `limit_s` for log lines that match these patterns; see `LogFollower.wait`."""
         return self._log.wait(patterns, limit_s)
+
+    def search_logs(self, settings: Arguments, limit_s: float, is_before_start: bool) -> object:
+        """Return what the search for fatal lines has found; see `Searcher`. The first call starts the search."""
+        self._searcher.start(**settings)
+        return self._searcher.ask(limit_s, is_before_start and self._node.state() is None)
 
     def sample(self) -> ProcessSample:
         """Return the state of the node's process, and the length of its log."""

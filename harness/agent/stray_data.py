@@ -35,7 +35,8 @@ _NOT_DATA = (
 )
 """Paths such as /usr/lib/libc.so, /app/__pycache__ or /srv/db.pid are not data, even if they are read back."""
 _OF_THE_HARNESS = (
-    r"data|\.(layers|commands|roles|copies|crashes|times)|(other-logs|log-times)\.json|(node|agent)\.log|trace\.jsonl|ends(\.\w+)?|faketime"
+    r"data|\.(layers|commands|roles|copies|crashes|times|log-search)|(other-logs|log-times)\.json"
+    r"|(node|agent|fatal-lines)\.log|trace\.jsonl|ends(\.\w+)?|faketime"
     r"|(changed|clock|disk|killed|memory|packets)\.json(\.\w+)*"
 )
 """The entries of a node's directory that are left out, such as .layers, node.log or clock.json."""

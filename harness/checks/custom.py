@@ -44,7 +44,12 @@ class _NodeLogs(Mapping[Node, str]):
         self._paths = {node: run / node / "node.log" for node in nodes}
 
     def __getitem__(self, node: Node) -> str:
+        from splitbrain.harness.agent.processes.supervisor import is_shortened  # most simulated runs need none of it
+
         try:
+            if is_shortened(self._paths[node]):
+                advice = "log less, or use `fatal_log_patterns`"
+                raise _MissingInput(f"it reads {node}/node.log, whose middle was removed for its size; {advice}")
             return self._paths[node].read_text(encoding="utf-8", errors="replace")
         except OSError:
             raise _MissingInput(f"it reads {node}/node.log, which could not be fetched") from None

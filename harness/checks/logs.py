@@ -1,38 +1,39 @@
-"""Check the fetched logs of a run for lines that match `System.fatal_log_patterns`."""
+"""Judge the lines that match `System.fatal_log_patterns`. The environment finds them; see `agent.log_search`."""
 
 from __future__ import annotations
 
 import math
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from itertools import groupby, islice
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 import msgspec
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.agent.log_search.literals import decode_line
+from splitbrain.harness.agent.log_search.stream import CHUNK_BYTES, ELLIPSIS, MAX_LINE_BYTES, MatchedLine, SearchedLog
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, LogPosition, failed_check
 from splitbrain.harness.cluster.ledger import LOGS, Excuse, use_excuse
+from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord
-from splitbrain.harness.store import LOG_TIMES
+from splitbrain.harness.store import FATAL_LINES, LOG_TIMES
+from splitbrain.harness.systems.base import System
 
-_MAX_LINE_BYTES = 1 << 20
-"""A longer line is searched in pieces."""
 _MAX_QUOTED_LINES = 10
 _MAX_QUOTED_LENGTH = 300
+_NOT_SEARCHED = SearchedLog(omissions=["it could not be fetched"])
 
 
 class FetchedLogs(msgspec.Struct, frozen=True):
-    """The logs in a run directory, by paths such as `n1/node.log`, each with its size; None if it was not fetched.
-
-    Local nodes write to these very files. What they print while they are torn down lies beyond the size.
-    """
+    """The logs in a run directory. `searched` has the result of the search by node, and then by the log's file name."""
 
     run: Path
-    sizes: Mapping[str, int | None]
+    searched: Mapping[Node, Mapping[str, SearchedLog]] = {}
 
     def read_times(self, node: str) -> LogTimes:
         """Return when the node's logs grew and its processes ended. Only real nodes have such a record."""
@@ -41,75 +42,91 @@ class FetchedLogs(msgspec.Struct, frozen=True):
         except BadRecord:
             return LogTimes()
 
+    def list_matches(self, node: Node) -> list[tuple[str, MatchedLine]]:
+        """Return the matching lines of a node, each with the name of its log, in the order of `FATAL_LINES`."""
+        return [(log, line) for log, searched in self.searched[node].items() for line in searched.matches]
 
-def measure_logs(run: Path, nodes: Sequence[str], logs: Sequence[str]) -> FetchedLogs:
-    """Return the current sizes of these logs of all nodes."""
-    names = [f"{node}/{PurePosixPath(log).name}" for node in nodes for log in logs]
-    return FetchedLogs(run, {name: (run / name).stat().st_size if (run / name).is_file() else None for name in names})
+    def save_matches(self) -> None:
+        """Write `FATAL_LINES` for each node that has any. Their logs may have been shortened or replaced."""
+        for node in self.searched:
+            if matches := self.list_matches(node):
+                with suppress(OSError):  # the results quote the first lines anyway
+                    text = "".join(f"{line.text}\n" for _, line in matches)
+                    (self.run / node / FATAL_LINES).write_text(text, encoding="utf-8")
+
+
+async def collect_logs(environment: Environment, system: System, run: Path) -> FetchedLogs:
+    """Copy the logs to the run's directory, and return them with the fatal lines that the nodes have logged so far."""
+    await environment.fetch(run)
+    if not system.fatal_log_patterns:
+        return FetchedLogs(run)
+    found = await environment.on_all(environment.nodes, environment.search_logs)
+    searched = {
+        node: {PurePosixPath(log).name: found[node].get(log, _NOT_SEARCHED) for log in system.logs}
+        for node in environment.nodes
+    }
+    logs = FetchedLogs(run, searched)
+    logs.save_matches()
+    return logs
 
 
 class _Match(NamedTuple):
-    """A line that matches a pattern. `offset` counts the bytes that the node had printed before, if that is known.
+    """A matching line of a node's log. It is the line with the `number` in the node's `FATAL_LINES`."""
 
-    The line had been printed by `time_ns`, if that is known.
-    """
-
-    pattern: str
-    position: LogPosition
-    text: str
-    offset: int | None
-    time_ns: int | None
+    node: Node
+    log: str
+    line: MatchedLine
+    number: int
 
     @property
-    def quote(self) -> str:
-        return f"{self.position}: {self.text}"
+    def output_offset(self) -> int | None:
+        """How many bytes the node had printed before. Excuses count only the bytes of `node.log`."""
+        return self.line.offset if self.log == "node.log" else None
 
 
 def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None, excuses: Sequence[Excuse] = ()) -> Check:
-    """Return one failure for each pattern that matches a line. Otherwise, a missing log makes the verdict unknown.
+    """Return one failure for each pattern that matches a line. Otherwise, unsearched bytes make the verdict unknown.
 
     So does a match that an excuse only may explain, for example because its position in the output is unknown.
     """
-    if logs is None or not logs.sizes:
+    if logs is None or not any(logs.searched.values()):
         return Check(Verdict.UNKNOWN, "the logs were not searched for `fatal_log_patterns`: none was fetched")
 
     fatal: dict[str, list[_Match]] = {pattern: [] for pattern in patterns}
-    doubtful: str | None = None
-    missing = [name for name, size in logs.sizes.items() if size is None]
-    for name, size in logs.sizes.items():
-        if not size:
-            continue
-        try:
-            for match in _find_matches(logs, name, size, patterns):
-                verdict = _judge_match(match, excuses)
-                if verdict is Verdict.INVALID:
-                    earliest_first = sorted([*fatal[match.pattern], match], key=lambda each: each.time_ns or math.inf)
-                    fatal[match.pattern] = earliest_first[:_MAX_QUOTED_LINES]
-                elif verdict is Verdict.UNKNOWN and doubtful is None:
-                    doubtful = match.quote
-        except OSError:
-            missing.append(name)
+    doubtful: list[_Match] = []
+    for node in logs.searched:
+        for number, (log, line) in enumerate(logs.list_matches(node), 1):
+            match = _Match(node, log, line, number)
+            verdict = _judge_match(match, excuses)
+            if verdict is Verdict.INVALID:
+                fatal[line.pattern].append(match)
+            elif verdict is Verdict.UNKNOWN:
+                doubtful.append(match)
 
-    if failures := [_build_failure(pattern, matches) for pattern, matches in fatal.items() if matches]:
-        return failed_check(failures, is_complete=not missing and doubtful is None)
-    if missing:
-        return Check(Verdict.UNKNOWN, f"not every log was searched: {', '.join(missing)} could not be fetched")
-    if doubtful is not None:
-        return Check(Verdict.UNKNOWN, f"a log line matches a fatal pattern, but a fault may explain it: {doubtful}")
+    by_path = {f"{node}/{log}": searched for node, own in logs.searched.items() for log, searched in own.items()}
+    omissions = [f"{path}: {searched.omissions[0]}" for path, searched in by_path.items() if searched.omissions]
+    if failures := [_build_failure(logs, pattern, matches) for pattern, matches in fatal.items() if matches]:
+        return failed_check(failures, is_complete=not omissions and not doubtful)
+    if omissions:
+        first, *others = (short(omission, _MAX_QUOTED_LENGTH) for omission in omissions)
+        return Check(Verdict.UNKNOWN, f"not every log was searched completely: {first}", "\n".join(others))
+    if doubtful:
+        quote = _quote(_locate(logs, doubtful[0]), doubtful[0].line)
+        return Check(Verdict.UNKNOWN, f"a log line matches a fatal pattern, but a fault may explain it: {quote}")
     exception = ", except where a fault explains it" if any(LOGS in excuse.used_by for excuse in excuses) else ""
-    return Check(Verdict.VALID, f"no line of {len(logs.sizes)} logs matches a fatal pattern{exception}")
+    return Check(Verdict.VALID, f"no line of {len(by_path)} logs matches a fatal pattern{exception}")
 
 
 def _judge_match(match: _Match, excuses: Sequence[Excuse]) -> Verdict:
     """Return valid if a fault certainly explains the line, unknown if a fault may explain it, and otherwise invalid."""
-    candidates = [excuse for excuse in excuses if excuse.node == match.position.node]
-    if match.offset is not None:
-        candidates = [excuse for excuse in candidates if _was_printed_during(excuse, match.offset)]
+    candidates = [excuse for excuse in excuses if excuse.node == match.node]
+    if match.output_offset is not None:
+        candidates = [excuse for excuse in candidates if _was_printed_during(excuse, match.output_offset)]
     certain_first = sorted(candidates, key=lambda excuse: not excuse.is_certain)
     excuse = use_excuse(certain_first, LOGS)
     if excuse is None:
         return Verdict.INVALID
-    if excuse.is_certain and match.offset is not None:
+    if excuse.is_certain and match.output_offset is not None:
         return Verdict.VALID
     return Verdict.UNKNOWN
 
@@ -119,54 +136,58 @@ def _was_printed_during(excuse: Excuse, offset: int) -> bool:
     return begin <= offset and (end is None or offset < end)
 
 
-def _find_matches(logs: FetchedLogs, name: str, size: int, patterns: Sequence[str]) -> Iterator[_Match]:
-    """Yield the matches in the first `size` bytes of a log. Raises `OSError`."""
-    # Imported here, because simulated runs need none of its imports.
-    from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap, is_gap_marker
+def _locate(logs: FetchedLogs, match: _Match) -> LogPosition:
+    """Return the line's position in its log or, if the fetched log does not have it, in `FATAL_LINES`."""
+    with suppress(OSError):
+        if number := _find_number(logs.run / match.node / match.log, match.line):
+            return LogPosition(match.node, match.log, number)
+    return LogPosition(match.node, FATAL_LINES, match.number)
 
-    expressions = [re.compile(pattern) for pattern in dict.fromkeys(patterns)]
-    number = 1
-    position = 0
-    node, _, log = name.partition("/")
-    times = logs.read_times(node)
-    with (logs.run / name).open("rb") as file:
+
+def _find_number(path: Path, line: MatchedLine) -> int | None:
+    """Return the number of the line in a log that may have been shortened; None if it is gone. Raises `OSError`."""
+    # Imported here, because simulated runs need none of its imports.
+    from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap
+
+    with path.open("rb") as file:
         file.seek(HEAD_BYTES)
         gap_end, removed = find_gap(file.read(MAX_GAP_BYTES))
+        if HEAD_BYTES <= line.offset < gap_end + removed:
+            return None
+        position = line.offset if line.offset < HEAD_BYTES else line.offset - removed
+        file.seek(position)
+        if line.text.removeprefix(ELLIPSIS) not in decode_line(file.readline(MAX_LINE_BYTES)):
+            return None
         file.seek(0)
-        while data := file.readline(min(size - position, _MAX_LINE_BYTES)):
-            line = data.decode(errors="replace").rstrip("\r\n")
-            # Excuses count only the bytes of `node.log`. The middle of a long log is replaced by a gap, which keeps
-            # some matching lines but not their offsets.
-            if log != "node.log" or HEAD_BYTES <= position < gap_end:
-                offset = None
-            elif position >= gap_end:
-                offset = position + removed
-            else:
-                offset = position
-            for expression in expressions:
-                if (match := expression.search(line)) is not None and not is_gap_marker(line):
-                    time_ns = times.date_byte(log, offset if log == "node.log" else position)
-                    text = _quote(line, match.start())
-                    yield _Match(expression.pattern, LogPosition(node, log, number), text, offset, time_ns)
-            position += len(data)
-            if data.endswith(b"\n"):
-                number += 1
+        chunks = iter(lambda: file.read(min(CHUNK_BYTES, position - file.tell())), b"")
+        return 1 + sum(chunk.count(b"\n") for chunk in chunks)
 
 
-def _quote(line: str, position: int) -> str:
-    """Return the line for a message, shortened so that the match at `position` stays visible."""
-    start = position - _MAX_QUOTED_LENGTH // 3
-    if len(line) > _MAX_QUOTED_LENGTH and start > 0:
-        line = f"...{line[start:]}"
-    return short(line, _MAX_QUOTED_LENGTH)
+def _quote(position: LogPosition, line: MatchedLine) -> str:
+    """Return the line for a message, shortened so that the match stays visible."""
+    text = line.text
+    start = line.column - _MAX_QUOTED_LENGTH // 3
+    if len(text) > _MAX_QUOTED_LENGTH and start > 0:
+        text = f"{ELLIPSIS}{text[start:]}"
+    return f"{position}: {short(text, _MAX_QUOTED_LENGTH)}"
 
 
-def _build_failure(pattern: str, matches: Sequence[_Match]) -> CheckFailure:
+def _build_failure(logs: FetchedLogs, pattern: str, matches: Sequence[_Match]) -> CheckFailure:
     """Return the failure of a pattern, with its first matching line in the reason and the next ones in the detail."""
-    first, *others = matches
-    reason = f"a log line matches the fatal pattern `{short(pattern)}`: {first.quote}"
+    times = {node: logs.read_times(node) for node in logs.searched}
+
+    def date(match: _Match) -> int | None:
+        return times[match.node].date_byte(match.log, match.line.offset)
+
+    by_log = groupby(matches, key=lambda match: (match.node, match.log))
+    first_of_each_log = [match for _, own in by_log for match in islice(own, _MAX_QUOTED_LINES)]
+    earliest = sorted(first_of_each_log, key=lambda match: date(match) or math.inf)[:_MAX_QUOTED_LINES]
+    positions = [_locate(logs, match) for match in earliest]
+    first, *others = (_quote(position, match.line) for position, match in zip(positions, earliest, strict=True))
+
+    reason = f"a log line matches the fatal pattern `{short(pattern)}`: {first}"
     detail = ""
     if others:
-        detail = "\n".join([f"more lines that match `{short(pattern)}`:", *(f"    {match.quote}" for match in others)])
-    violation = DescribedViolation(f"a line matches {pattern}", time_ns=first.time_ns, line=first.position)
+        detail = "\n".join([f"more lines that match `{short(pattern)}`:", *(f"    {quote}" for quote in others)])
+    violation = DescribedViolation(f"a line matches {pattern}", time_ns=date(earliest[0]), line=positions[0])
     return CheckFailure(reason, detail, violation)

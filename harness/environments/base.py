@@ -25,6 +25,7 @@ from typing import Any, ClassVar, NamedTuple, TypeVar
 
 import msgspec
 
+from splitbrain.harness.agent.log_search.stream import SearchedLog
 from splitbrain.harness.agent.measurements import (
     Listener,
     Measurement,
@@ -458,6 +459,13 @@ class Machines(Runtime):
     @abstractmethod
     async def fetch(self, directory: Path) -> None:
         """Copy each node's log and trace to `directory/<node>/`; what is missing is a warning."""
+
+    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog]:
+        """Return the fatal lines that the node has logged so far, by the names in `System.logs`. Call `fetch` first.
+
+        A log that is not in the result has not been searched.
+        """
+        return {}
 
 
 class Programs(ABC):

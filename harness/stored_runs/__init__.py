@@ -16,6 +16,8 @@ and `current` to the run that started last. A run has only the files that apply 
 - `helper-logs/`: The log of each helper.
 - `helpers/`: In the environment `local`, the directory of each of the adapter's helpers.
 - `NODE/node.log`: The node's output. If it exceeds 8 MiB, the file has the first MiB and at least the last 4 MiB.
+- `NODE/fatal-lines.log`: The lines of the node's logs that match one of the adapter's `fatal_log_patterns`, if any do.
+  The file also has the lines that are no longer in their log.
 - `NODE/trace.jsonl`: The node's Raft trace, if the system writes traces.
 - `NODE/client.log`: What the client processes of the node printed.
 - `NODE/log-times.json`: On real nodes, when each log grew, and when processes started and exited.

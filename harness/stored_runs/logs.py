@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.safety.untrusted import node_files
-from splitbrain.harness.store import LOG_TIMES
+from splitbrain.harness.store import FATAL_LINES, LOG_TIMES
 from splitbrain.harness.stored_runs.run import SavedResults, read_json
 
 _MAX_LOGS_PER_NODE = 20
@@ -21,12 +21,11 @@ def read_log_times(run: Path) -> dict[str, LogTimes]:
 
 
 def list_logs(run: Path) -> list[Path]:
-    """Return the output of each node, and the other logs that its adapter names."""
-    logs = node_files(run, "node.log")
+    """Return each node's output, the other logs that its adapter names, and the copies of its fatal lines."""
+    logs = [*node_files(run, "node.log"), *node_files(run, FATAL_LINES)]
     for node, times in read_log_times(run).items():
-        for name in sorted(times.logs.keys() - {"node.log"})[:_MAX_LOGS_PER_NODE]:
-            if path := _find_log(run, node, name):
-                logs.append(path)
+        names = sorted(times.logs.keys() - {"node.log"})[:_MAX_LOGS_PER_NODE]
+        logs += filter(None, (_find_log(run, node, name) for name in names))
     return sorted(logs)
 
 

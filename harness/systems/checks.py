@@ -64,7 +64,8 @@ class Check:
         splitbrain calls this method in a separate thread after the final reads, while the nodes still run.
 
         - `history` has the operations of the clients.
-        - `logs` maps each node's name to the text of its `node.log`.
+        - `logs` maps each node's name to the text of its `node.log`. If the log has been shortened, which happens
+          beyond 8 MiB, reading it ends the check with an unknown verdict.
         - `nodes` has a `NodeLocation` for each node, except damaged ones that have not recovered. You can use this list
           only if the cluster has recovered from the faults. Otherwise, any use of the list, such as a loop over it,
           ends the check with an unknown verdict.

@@ -30,7 +30,7 @@ from splitbrain.harness.environments.sim.programs.output import PrintedLine, dec
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
-from splitbrain.harness.store import PRINTED_LINES
+from splitbrain.harness.store import FATAL_LINES, PRINTED_LINES
 from splitbrain.harness.stored_runs.lines import hide_in_printed_lines, read_lines
 from splitbrain.harness.stored_runs.logs import CitedLine, list_logs, read_log_times
 from splitbrain.harness.stored_runs.samples import read_samples
@@ -74,7 +74,7 @@ def read_logs(run: Path, origin: Origin | None) -> dict[Path, Iterator[Line]]:
         if path.name == "node.log":
             sampled = [(sample.time, sample.log_bytes) for sample in samples if sample.node == node]
             logs[path] = _read_output(path, marks, sampled, origin)
-        else:
+        elif path.name != FATAL_LINES:  # it only repeats lines
             logs[path] = _time_by_marks(path, _drop_outdated_marks(marks))
     return logs
 

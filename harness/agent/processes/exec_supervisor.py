@@ -29,7 +29,7 @@ from .procfs import descendants
 NOT_STARTED = 127
 """The exit status of a command that could not be started, as in a shell."""
 MAX_OUTPUT_BYTES = 4 << 20
-_GAP_MARKER = b"\n[splitbrain: the middle of this output was removed]\n"
+GAP_MARKER = b"\n[splitbrain: the middle of this output was removed]\n"
 _PR_SET_CHILD_SUBREAPER = 36
 _POLL_S = 0.01
 
@@ -61,7 +61,7 @@ class BoundedOutput:
         data = self._data
         if self._has_gap:
             middle = MAX_OUTPUT_BYTES // 2
-            data = data[:middle] + _GAP_MARKER + data[middle:]
+            data = data[:middle] + GAP_MARKER + data[middle:]
         return data.decode(errors="replace")
 
 

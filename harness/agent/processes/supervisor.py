@@ -10,8 +10,8 @@ It reads the command from stdin, and prints the pid or an error to stdout. It ap
 file, because the agent may have been replaced by then. Orphans that a signal kills before that are recorded in a second
 file.
 
-It also limits the size of the node's log, which could otherwise fill the disk, especially after the harness was killed.
-And it notes when the logs grow, since a line's own timestamp may be missing, or come from a skewed clock.
+It also frees the middle of the node's log, which could otherwise fill the disk, especially after the harness was
+killed. And it notes when the logs grow, since a line's own timestamp may be missing, or come from a skewed clock.
 """
 
 import ctypes
@@ -23,7 +23,6 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Sequence
 from contextlib import suppress
 
 _PR_SET_CHILD_SUBREAPER = 36
@@ -31,19 +30,19 @@ _PR_SET_CHILD_SUBREAPER = 36
 MAX_LOG_BYTES = 8 << 20
 HEAD_BYTES = 1 << 20
 _TAIL_BYTES = 4 << 20
-_MAX_APPENDED_BYTES = 2 << 20
-MAX_LINE_BYTES = 1 << 16
-"""Patterns are matched against this much of a line."""
 MAX_GAP_BYTES = 1 << 17
-"""The most that replaces the middle of a log: the lines that are kept from it, and the marker."""
-_GAP_MARKER = b"[splitbrain: the middle of this log was removed; it continues at byte %d]\n..."
-"""The dots, here and before the gap, keep the parts of lines that were cut from matching `^` or `$`."""
-_GAP_LINE = r"\[splitbrain: the middle of this log was removed; it continues at byte (\d{1,18})\]"
-_GAP_PATTERN = _GAP_LINE.encode() + rb"\n\.\.\."
+"""The most that replaces the middle of a log. Earlier releases kept some lines before the marker."""
+_GAP_MARKER = b"...\n[splitbrain: the middle of this log was removed; it continues at byte %d]\n..."
+_GAP_PATTERN = rb"\[splitbrain: the middle of this log was removed; it continues at byte (\d{1,18})\]\n\.\.\."
 _LOG_PERIOD_S = 0.1
+_BLOCK_BYTES = 1 << 17
+_FALLOC_FL_KEEP_SIZE = 0x1
+_FALLOC_FL_PUNCH_HOLE = 0x2
+_KEPT_EXITS = 4
+"""The output before this many of the latest exits is not freed, since the agent may not have looked for a panic yet."""
 
-KEPT_PATTERNS_FILE = "kept-patterns.json"
-"""A file beside the log with regular expressions. The first line that matches each is never removed from the log."""
+SEARCH_DIRECTORY = ".log-search"
+"""A directory beside the log. If it exists, the log's searcher frees the log instead of the supervisor."""
 
 EXIT_POSITIONS_FILE = "ends.positions"
 """A file beside the log with a line for each exit of a command: its pid, how many bytes were printed by its start and
@@ -64,13 +63,6 @@ _PAUSE_PER_NOTE_S = 5e-7
 """The pause grows with the number of notes, so that an hour of incessant output takes only a few megabytes."""
 
 
-def lock_log(descriptor: int, is_exclusive: bool = False) -> None:
-    """Lock a log until it is closed, so that it is not read while it is being shortened."""
-    import fcntl  # here, because reports import this module and Windows has no fcntl
-
-    fcntl.flock(descriptor, fcntl.LOCK_EX if is_exclusive else fcntl.LOCK_SH)
-
-
 def find_gap(after_head: bytes) -> tuple[int, int]:
     """Return the offset at which a log continues after its gap, and how many bytes it has lost; (0, 0) without a gap.
 
@@ -80,70 +72,81 @@ def find_gap(after_head: bytes) -> tuple[int, int]:
     return (0, 0) if marker is None else (HEAD_BYTES + marker.end(), int(marker[1]) - HEAD_BYTES - marker.end())
 
 
-def is_gap_marker(line: str) -> bool:
-    """Return whether the line is our own, which no pattern is meant for."""
-    return re.fullmatch(_GAP_LINE, line) is not None
+def read_log(path: str | os.PathLike[str]) -> bytes:
+    """Return a log, with a marker in place of the middle of a long one. Raises OSError."""
+    with open(path, "rb") as log:
+        if (size := os.fstat(log.fileno()).st_size) <= MAX_LOG_BYTES:
+            return log.read(size)
+        _, removed = find_gap(os.pread(log.fileno(), MAX_GAP_BYTES, HEAD_BYTES))
+        marker = _GAP_MARKER % (size - _TAIL_BYTES + removed)
+        return log.read(HEAD_BYTES) + marker + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES)
 
 
-def _build_gap(descriptor: int, size: int, patterns: Sequence[str]) -> bytes:
-    """Return what replaces the middle of a log: the first line in it that matches each pattern, and the marker."""
-    _, removed = find_gap(os.pread(descriptor, MAX_GAP_BYTES, HEAD_BYTES))
-    unmatched = [re.compile(pattern) for pattern in patterns]
-    kept = []
-    # With a margin, since a line may lie across either end of the middle.
-    middle_size = size - _TAIL_BYTES - HEAD_BYTES + 2 * MAX_LINE_BYTES if patterns else 0
-    for line in os.pread(descriptor, middle_size, HEAD_BYTES - MAX_LINE_BYTES).split(b"\n")[1:-1]:
-        text = line[:MAX_LINE_BYTES].decode(errors="replace").rstrip("\r")
-        remaining = [pattern for pattern in unmatched if not pattern.search(text)]
-        if len(remaining) < len(unmatched) and not is_gap_marker(text):
-            unmatched = remaining
-            kept.append(line[:MAX_LINE_BYTES])
-    marker = _GAP_MARKER % (size - _TAIL_BYTES + removed)
-    return b"\n".join([b"...", *kept])[: MAX_GAP_BYTES - len(marker) - 1] + b"\n" + marker
+def shorten_log(path: str | os.PathLike[str]) -> None:
+    """Replace a long log with what `read_log` returns, if possible. No other process may be writing to the log."""
+    with suppress(OSError):
+        if os.stat(path).st_size > MAX_LOG_BYTES:
+            shortened = read_log(path)
+            with open(path, "r+b") as log:
+                log.write(shortened)
+                log.truncate()
 
 
-def _read_list(log: str | os.PathLike[str], name: str = KEPT_PATTERNS_FILE) -> list[str]:
+def is_shortened(path: str | os.PathLike[str]) -> bool:
+    """Return whether a part of the log has been removed or freed. Raises OSError."""
+    with open(path, "rb", buffering=0) as log:
+        size = os.fstat(log.fileno()).st_size
+        has_hole = size > MAX_LOG_BYTES and log.seek(0, os.SEEK_HOLE) < size
+        return has_hole or find_gap(os.pread(log.fileno(), MAX_GAP_BYTES, HEAD_BYTES)) != (0, 0)
+
+
+def free_middle(path: str | os.PathLike[str], before: int | None = None) -> None:
+    """Give back the disk space of the middle of a long log, up to an offset, if the file system can do that.
+
+    The freed bytes read as zeros. Truncating the file instead would lose whatever the node appends at that moment.
+    """
+    with suppress(OSError):
+        size = os.stat(path).st_size
+        if size <= MAX_LOG_BYTES:
+            return
+        limit = size - _TAIL_BYTES if before is None else min(before, size - _TAIL_BYTES)
+        with open(path, "r+b") as log:
+            start = HEAD_BYTES
+            for kept_end in sorted([*_list_exit_positions(path)[-_KEPT_EXITS:], size]):
+                _punch_hole(log.fileno(), start, min(kept_end - _TAIL_BYTES, limit))
+                start = max(start, kept_end)
+
+
+def _punch_hole(descriptor: int, start: int, end: int) -> None:
+    """Free the whole blocks between two offsets. A needless call would still change the file's time."""
+    start += -start % _BLOCK_BYTES
+    end -= end % _BLOCK_BYTES
+    if start < end and os.lseek(descriptor, start, os.SEEK_DATA) < end:
+        mode = _FALLOC_FL_PUNCH_HOLE | _FALLOC_FL_KEEP_SIZE
+        ctypes.CDLL(None).fallocate(descriptor, mode, ctypes.c_int64(start), ctypes.c_int64(end - start))
+
+
+def _list_exit_positions(log: str | os.PathLike[str]) -> list[int]:
     try:
-        with open(os.path.join(os.path.dirname(log), name), encoding="utf-8") as file:
+        with open(os.path.join(os.path.dirname(log), EXIT_POSITIONS_FILE), encoding="ascii") as file:
+            return [int(fields[2]) for fields in map(str.split, file) if len(fields) == 4]
+    except FileNotFoundError:
+        return []
+
+
+def _list_other_logs(log: str) -> list[str]:
+    try:
+        with open(os.path.join(os.path.dirname(log), OTHER_LOGS_FILE), encoding="utf-8") as file:
             return list(json.load(file))
     except FileNotFoundError:
         return []
 
 
-def read_log(path: str | os.PathLike[str]) -> bytes:
-    """Return a log, or what `shorten_log` would leave of a long one. Raises OSError."""
-    with open(path, "rb") as log:
-        lock_log(log.fileno())
-        if (size := os.fstat(log.fileno()).st_size) <= MAX_LOG_BYTES:
-            return log.read(size)
-        gap = _build_gap(log.fileno(), size, _read_list(path))
-        return log.read(HEAD_BYTES) + gap + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES)
-
-
-def shorten_log(path: str | os.PathLike[str], patterns: Sequence[str] = ()) -> None:
-    """Remove the middle of a long log, if possible. The file is edited in place, since its writers keep appending.
-
-    `patterns` replaces those of `KEPT_PATTERNS_FILE`.
-    """
-    with suppress(OSError), open(path, "r+b", buffering=0) as log:
-        lock_log(log.fileno(), is_exclusive=True)
-        if (size := os.fstat(log.fileno()).st_size) > MAX_LOG_BYTES:
-            gap = _build_gap(log.fileno(), size, patterns or _read_list(path))
-            log.seek(HEAD_BYTES)
-            log.write(gap + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES))
-            # Keep what was appended meanwhile: it may explain why the node exited.
-            appended_from = max(size, os.fstat(log.fileno()).st_size - _MAX_APPENDED_BYTES)
-            log.write(os.pread(log.fileno(), _MAX_APPENDED_BYTES, appended_from))
-            log.truncate()
-
-
 def _measure_log(path: str) -> tuple[int, float]:
     """Return how many bytes were printed so far, and how many seconds ago the last was; zeros if it is unreadable."""
-    with suppress(OSError), open(path, "rb") as log:
-        lock_log(log.fileno())
-        _, removed = find_gap(os.pread(log.fileno(), MAX_GAP_BYTES, HEAD_BYTES))
-        status = os.fstat(log.fileno())
-        return status.st_size + removed, time.time() - status.st_mtime
+    with suppress(OSError):
+        status = os.stat(path)
+        return status.st_size, time.time() - status.st_mtime
     return 0, 0.0
 
 
@@ -157,9 +160,9 @@ def _record_exit_position(pid: int, path: str, start: int) -> None:
         file.write(f"{pid} {start} {end} {round(silent_s * 1000)}\n")
 
 
-def _shorten_log_periodically(path: str) -> None:
-    while True:
-        shorten_log(path)
+def _free_log_periodically(path: str) -> None:
+    while not os.path.exists(os.path.join(os.path.dirname(path), SEARCH_DIRECTORY)):
+        free_middle(path)
         time.sleep(_LOG_PERIOD_S)
 
 
@@ -169,7 +172,7 @@ class _Times:
     def __init__(self, log: str) -> None:
         directory = os.path.dirname(log)
         self._path = os.path.join(directory, TIMES_FILE)
-        self._logs = [log, *(os.path.join(directory, name) for name in _read_list(log, OTHER_LOGS_FILE))]
+        self._logs = [log, *(os.path.join(directory, name) for name in _list_other_logs(log))]
         self._sizes: dict[str, int] = {}
 
     def note(self, event: object, number: int, age_ns: int = 0) -> None:
@@ -225,13 +228,12 @@ def supervise(record: str, orphans: str, command: list[str], variables: dict[str
         print(json.dumps({"error": [error.errno, error.strerror, error.filename]}), flush=True)
         return
     print(json.dumps({"pid": child.pid}), flush=True)
-    threading.Thread(target=_shorten_log_periodically, args=(output,), daemon=True).start()
+    threading.Thread(target=_free_log_periodically, args=(output,), daemon=True).start()
     threading.Thread(target=times.follow, daemon=True).start()
     while True:
         try:
             pid, status = os.wait()
         except ChildProcessError:
-            shorten_log(output)
             return
         if pid == child.pid:
             child.returncode = os.waitstatus_to_exitcode(status)

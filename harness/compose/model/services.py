@@ -6,6 +6,7 @@ import copy
 from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.compose.model.program import Model
+from splitbrain.harness.environments.docker.containers import LOG_DRIVER, LOG_OPTIONS
 from splitbrain.harness.environments.docker.resources import PERIOD_US
 
 _HEALTH_INTERVAL = "1s"
@@ -19,6 +20,7 @@ def describe_service(original: Model, image: Model, labels: Mapping[str, str]) -
     service = {key: copy.deepcopy(value) for key, value in original.items() if key not in dropped}
     # With the team's labels, a proxy of the team's own project might route requests to this run.
     service.update(image=image["Id"], pull_policy="never", labels=dict(labels))
+    service["logging"] = {"driver": LOG_DRIVER, "options": dict(LOG_OPTIONS)}
     if "healthcheck" in service or image["Config"].get("Healthcheck"):
         check = {key: value for key, value in service.get("healthcheck", {}).items() if not key.startswith("start_")}
         service["healthcheck"] = {**check, "interval": _HEALTH_INTERVAL}

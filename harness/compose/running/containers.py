@@ -9,8 +9,9 @@ from pathlib import Path
 from splitbrain.harness.compose.model.startup import ServiceState
 from splitbrain.harness.compose.running import calls
 from splitbrain.harness.environments.base import Environment, Node
-from splitbrain.harness.environments.docker.containers import last_log_lines, save_log
+from splitbrain.harness.environments.docker.containers import last_log_lines
 from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.logs import save_log
 from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
@@ -92,7 +93,7 @@ class ServiceContainers:
         """Save the logs in the run's directory, and warn of each log that cannot be saved."""
         for name, container in self.helpers.items():
             target = directory / HELPER_LOGS / f"{name}.log"
-            save = partial(save_log, names=[container], target=target, since=1, kept_patterns=())
+            save = partial(save_log, names=[container], target=target, since=1)
             try:
                 target.parent.mkdir(exist_ok=True)
                 await self._engine.call(f"read the log of {name}", save, ENGINE_DEADLINE_S)

@@ -508,6 +508,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             service = self._unstarted.pop(container)
             self._known_stopped.discard(container)
             await self.crashes.record(node)
+            await self._log_search.prepare_start(node)
             await self._start_services([service])
             self._count(node, NO_ROLE, starts=1)
         else:

@@ -14,6 +14,7 @@ from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.environments.base import HelperProcess
 from splitbrain.harness.environments.docker import containers, resources
 from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.logs import save_log
 from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S
 from splitbrain.harness.environments.real.helpers import HelperProgram
 from splitbrain.harness.environments.real.rpc import AgentCall
@@ -82,4 +83,4 @@ class ImageProgram(HelperContainer, HelperProgram):
         return next(iter(lines), None)
 
     async def save_log(self, target: Path) -> None:
-        await self._call("read the log of", lambda client, name: containers.save_log(client, [name], target, 1, ()))
+        await self._call("read the log of", lambda client, name: save_log(client, [name], target, since=1))

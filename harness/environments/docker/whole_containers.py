@@ -22,7 +22,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.logs import find_matches
+from splitbrain.harness.agent.log_search.stream import SearchedLog
+from splitbrain.harness.agent.logs import MAX_LINE_BYTES, find_matches
 from splitbrain.harness.agent.measurements import (
     NO_ROLE,
     CpuQuota,
@@ -33,12 +34,12 @@ from splitbrain.harness.agent.measurements import (
     ProcessSample,
 )
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
-from splitbrain.harness.agent.processes.supervisor import MAX_LINE_BYTES
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation, Shutdown
 from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker.base import EngineEnvironment
 from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, ContainerCommand, kill_commands
+from splitbrain.harness.environments.docker.logs import READ_LIMIT_S, read_first_message, save_log
 from splitbrain.harness.environments.log_times import LogTimes, list_other_logs, parse_times
 from splitbrain.harness.environments.real.evidence import align_clock
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
@@ -68,6 +69,8 @@ class LogStream:
     def __init__(self, client: DockerClient, container: str, since: float) -> None:
         """Take ownership of the client, and start following."""
         self.printed_bytes = 0
+        self.first_message = b""
+        """What `read_first_message` returned as soon as the container had printed anything."""
         self.on_lines: Callable[[list[bytes]], None] = lambda lines: None
         self._stream: CancellableStream[bytes] | None = None
         self._closed = threading.Event()
@@ -96,14 +99,15 @@ class LogStream:
                     self._stream = client.api.logs(
                         container, stream=True, follow=True, since=max(since, followed_start)
                     )
-                    self._read(self._stream)
+                    self._read(self._stream, partial(read_first_message, client, container, since))
                 self._closed.wait(_POLL_S)
 
-    def _read(self, stream: CancellableStream[bytes]) -> None:
+    def _read(self, stream: CancellableStream[bytes], read_first: Callable[[], bytes]) -> None:
         incomplete = b""
         for chunk in stream:
             if self._closed.is_set():
                 return
+            self.first_message = self.first_message or read_first()
             self.printed_bytes += len(chunk)
             *lines, incomplete = (incomplete[:MAX_LINE_BYTES] + chunk).split(b"\n")
             self.on_lines([line.removesuffix(b"\r") for line in lines])  # a terminal adds that
@@ -136,6 +140,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         self._counts: defaultdict[Node, dict[str, ProcessCounts]] = defaultdict(dict)
         self._log_streams: dict[str, LogStream] = {}
         self._line_handlers: dict[Node, Callable[[list[bytes]], None]] = {}
+        self._searched_output: dict[Node, SearchedLog] = {}
         self._logs_since = 1.0
         """The engine's Unix time when the run began. A container that was already running has older lines."""
         self._nodes_with_commands: set[Node] = set()
@@ -190,6 +195,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
     async def start(self, node: Node) -> None:
         await self.unexpected_exits(node)  # record the last exit, since starting the container erases it
         await self.crashes.record(node)
+        await self._log_search.prepare_start(node)
         for role, name in self._role_containers(node).items():
             if await self._call_container(f"start {node}", name, containers.start):
                 self._count(node, role, starts=1)
@@ -409,12 +415,29 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
         """Copy the file through the agent, except for `node.log`, which is the engine's log of the containers."""
-        if name == _LOG_FILE:
-            names = self._log_containers(node)
-            patterns = self._system.fatal_log_patterns
-            save = partial(
-                containers.save_log, names=names, target=target, since=self._logs_since, kept_patterns=patterns
-            )
-            await self._engine.call(f"read the log of {node}", save, ENGINE_DEADLINE_S)
-        else:
+        if name != _LOG_FILE:
             await super()._fetch_file(node, name, target)
+            return
+        self._searched_output.pop(node, None)
+        names = self._log_containers(node)
+        patterns = self._system.fatal_log_patterns
+        save = partial(save_log, names=names, target=target, since=self._logs_since, patterns=patterns)
+        searched = await self._engine.call(f"read the log of {node}", save, READ_LIMIT_S + ENGINE_DEADLINE_S)
+        if patterns and await self._has_lost_output(node):
+            searched = searched.add_omissions(["the engine has discarded its beginning; raise the log's `max-size`"])
+        self._searched_output[node] = searched
+
+    async def _has_lost_output(self, node: Node) -> bool:
+        read = partial(read_first_message, since=self._logs_since)
+        for name in self._log_containers(node):
+            first = self._log_streams[name].first_message if name in self._log_streams else b""
+            if first and first != await self._call_container(f"read the log of {node}", name, read):
+                return True
+        return False
+
+    def _list_log_files(self) -> Sequence[str]:
+        return [name for name in self._system.logs if name != _LOG_FILE]
+
+    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog]:
+        output = {_LOG_FILE: self._searched_output[node]} if node in self._searched_output else {}
+        return {**await super().search_logs(node), **output}

@@ -21,10 +21,11 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.deadline import choose_bound_s
+from splitbrain.harness.agent.log_search.stream import SearchedLog
 from splitbrain.harness.agent.measurements import HELD, NO_ROLE, Listener, ProcessCounts, ProcessExit, ProcessSample
 from splitbrain.harness.agent.network.shaping import Traffic
-from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
-from splitbrain.harness.agent.processes.supervisor import KEPT_PATTERNS_FILE, OTHER_LOGS_FILE
+from splitbrain.harness.agent.processes.exec_supervisor import GAP_MARKER, CommandResult
+from splitbrain.harness.agent.processes.supervisor import OTHER_LOGS_FILE
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
@@ -50,6 +51,7 @@ from splitbrain.harness.environments.real.evidence import read_log_times, read_o
 from splitbrain.harness.environments.real.filters import NodeFilters
 from splitbrain.harness.environments.real.helpers import AdapterHelpers, AgentProgram, HelperProgram
 from splitbrain.harness.environments.real.layers import NodeLayers
+from splitbrain.harness.environments.real.log_search import AgentLogSearch
 from splitbrain.harness.environments.real.network import connect
 from splitbrain.harness.environments.real.rpc import AgentLink, Channel
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
@@ -142,6 +144,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         )
         self.crashes = CrashRecorder(self.now_ns, self._inspect_node, self._save_crash, self._fetch_crash)
         self.crashes.no_data = self.why_no_data(system.service)
+        self._log_search = AgentLogSearch(self._call_agent, system, self._list_log_files())
         self._fault_methods = FaultMethods(self, system)
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
@@ -285,8 +288,6 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     async def _start_first_time(self, node: Node) -> None:
         """Write the node's files, reset its clock and disk settings, run its setup commands, and start it."""
         await self._write_files(node)
-        if patterns := self._system.fatal_log_patterns:
-            await self._write_node_file(node, KEPT_PATTERNS_FILE, json.dumps(list(patterns)))
         if others := list_other_logs(self._system.logs):
             await self._write_node_file(node, OTHER_LOGS_FILE, json.dumps(others))
         await self.set_clock(node, ClockSetting())
@@ -306,6 +307,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         """Run one setup command, and append its output to the node's log."""
         result = await self._execute(node, command, "", timeout_s)
         outputs = [output.removesuffix("\n") + "\n" for output in (result.stdout, result.stderr) if output]
+        if any(GAP_MARKER.decode() in output for output in outputs):
+            self._log_search.omit(node, "node.log", "a setup command printed more than can be kept")
         await self._call_agent(node, "append_log", text="".join(outputs))
         return result
 
@@ -361,6 +364,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     async def start(self, node: Node) -> None:
         commands = self._read_commands(node)
         await self.crashes.record(node)
+        await self._log_search.prepare_start(node)
         for role, command in commands.items():
             await self._call_agent(node, "start", command=command, variables=self._node_variables(node), role=role)
 
@@ -600,11 +604,21 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         for node in self._list_connected_nodes():
             (directory / node).mkdir(parents=True, exist_ok=True)
             for name in self._system.logs:
+                target = directory / node / PurePosixPath(name).name
                 try:
-                    await self._fetch_file(node, name, directory / node / PurePosixPath(name).name)
+                    await self._fetch_file(node, name, target)
                 except (EnvironmentFailure, OSError) as error:
                     self.warnings.add(EVIDENCE, f"{node}: no {name}: {error}", EVIDENCE_ADVICE)
+                    with suppress(OSError):  # a check would take a part of the file, or an earlier copy, for the whole
+                        target.unlink()
             await self._fetch_times(node, directory)
+
+    def _list_log_files(self) -> Sequence[str]:
+        """Return the adapter's logs that are files which the agents can read."""
+        return self._system.logs
+
+    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog]:
+        return await self._log_search.report(node)
 
     def _list_connected_nodes(self) -> list[Node]:
         """Return the nodes that have an agent. The others were never started."""

@@ -220,6 +220,7 @@ class SshEnvironment(AgentEnvironment):
         if self._system.service is None:
             await super().start(node)
         else:
+            await self._log_search.prepare_start(node)
             await self._call_agent(node, "start", command=[], variables={})
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:

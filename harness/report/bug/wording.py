@@ -94,7 +94,7 @@ _REFERENCES = {
     r" \(history\.jsonl:\d+\)": "",  # "a lost write (history.jsonl:17)"
     r"(more lines|are listed) in results\.json": r"\1 in {timeline}",  # "... 9 more lines in results.json"
     r"; see [\w.+-]+/node\.log": "; see {timeline}",  # "n1 exited with status 1; see n1/node.log"
-    r"(?<![\w/.+-])([\w.+-]+)/node\.log:\d+": r"\1",  # "n1/node.log:17: checksum mismatch"
+    r"(?<![\w/.+-])([\w.+-]+)/(?:node|fatal-lines)\.log:\d+": r"\1",  # "n1/node.log:17: checksum mismatch"
     r"(?<![\w/.+-])([\w.+-]+)/trace\.jsonl:(\d+)": r"event \2 of \1",  # "n1/trace.jsonl:17"
     r"; if the other nodes cannot take over, set `has_failover = False`": "",
     # "; if it needs longer, raise `startup_timeout_s` or --startup-timeout"

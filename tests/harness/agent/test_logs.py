@@ -1,35 +1,34 @@
-"""Positions in a node's log stay valid when its middle is removed, and lines that matter are not removed."""
+"""Positions in a node's log stay valid when its middle is freed, and nothing that is still needed is freed."""
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
-from splitbrain.harness.agent.logs import LogFollower, count_printed_bytes, read_last_lines
+from splitbrain.harness.agent.logs import LogFollower, add_logged_output, count_printed_bytes, read_last_lines
+from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.agent.processes.supervisor import (
-    HEAD_BYTES,
-    KEPT_PATTERNS_FILE,
+    EXIT_POSITIONS_FILE,
     MAX_LOG_BYTES,
+    free_middle,
+    is_shortened,
     read_log,
     shorten_log,
 )
-from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
 
 CHATTER = b"x" * 1023 + b"\n"
 FLOOD = CHATTER * (MAX_LOG_BYTES // len(CHATTER) + 1)
 
 
 class Log:
-    """A log that is shortened after each write, as the supervisor does."""
+    """A log whose middle is freed after each write, as the supervisor does."""
 
     def __init__(self, directory):
         self.path, self.printed = directory / "node.log", 0
 
-    def write(self, text):
+    def write(self, text, searched=None):
         with self.path.open("ab") as file:
             file.write(text)
-        shorten_log(self.path)
+        free_middle(self.path, searched)
         self.printed += len(text)
         return self.printed
 
@@ -39,7 +38,7 @@ def log(tmp_path):
     return Log(tmp_path)
 
 
-def test_positions_count_the_bytes_that_were_removed(log):
+def test_positions_count_the_bytes_that_were_freed(log):
     early, removed = log.write(b"early\n"), log.write(FLOOD + b"removed\n")
     late = log.write(FLOOD + b"late\n")
     log.write(b"last\n")
@@ -53,15 +52,25 @@ def test_positions_count_the_bytes_that_were_removed(log):
     ]
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("before", [HEAD_BYTES - 3, HEAD_BYTES, 2 * HEAD_BYTES])
-def test_the_first_line_that_matches_a_kept_pattern_survives_any_flood(log, tmp_path, before):
-    (tmp_path / KEPT_PATTERNS_FILE).write_text(json.dumps(["^panic: ", "corrupt$"]))
-    log.write(FLOOD[: before - 1] + b"\npanic: first\n")
-    log.write(FLOOD + b"the page is corrupt\n" + FLOOD)
+def test_only_what_was_searched_is_freed(log):
+    log.write(FLOOD + b"unsearched\n" + FLOOD, searched=len(FLOOD))
+    assert log.path.read_bytes().endswith(b"unsearched\n" + FLOOD)
+    assert is_shortened(log.path)
+
+
+def test_a_panic_survives_the_flood_of_the_next_process(log):
+    end = log.write(FLOOD + b"panic: bad index\ngoroutine 1 [running]:\n")
+    log.path.with_name(EXIT_POSITIONS_FILE).write_text(f"7 0 {end} 0\n")
     log.write(FLOOD)
-    assert {b"panic: first", b"the page is corrupt"} <= set(read_log(log.path).split(b"\n"))
-    assert count_printed_bytes(log.path) == log.printed
+    [ending] = add_logged_output([ProcessExit(7, 2)], log.path)
+    assert ending.panic.message == "panic: bad index"
+
+
+def test_a_log_is_known_to_be_shortened(log):
+    log.write(FLOOD, searched=0)
+    assert not is_shortened(log.path)
+    shorten_log(log.path)
+    assert is_shortened(log.path)
 
 
 def test_a_follower_reports_new_complete_lines_once(log):
@@ -82,14 +91,3 @@ def test_a_log_that_appears_later_is_followed_from_its_beginning(log):
     assert (follower.wait(["ready"], 0), count_printed_bytes(log.path), read_last_lines(log.path)) == ({}, 0, [])
     log.write(b"ready\n")
     assert follower.wait(["ready"], 0) == {"ready": "ready"}
-
-
-@pytest.mark.integration
-def test_neither_the_marker_nor_a_cut_line_matches_a_fatal_pattern(log, tmp_path):
-    patterns = ["(?i)split.?brain", "^x+a$", "^ax+$"]
-    (tmp_path / KEPT_PATTERNS_FILE).write_text(json.dumps(patterns))
-    for _ in range(2):
-        log.write((b"a" + b"x" * 999 + b"a\n") * (MAX_LOG_BYTES // 1000))
-    assert count_printed_bytes(log.path) == log.printed
-    logs = measure_logs(tmp_path.parent, [tmp_path.name], ["node.log"])
-    assert check_log_patterns(patterns, logs).verdict == "valid"

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import re
 import signal
 
 import pytest
 
 from splitbrain import Event, System, Verdict
 from splitbrain.harness.agent.measurements import Panic
+from splitbrain.harness.agent.processes.supervisor import MAX_LOG_BYTES, shorten_log
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope
 from splitbrain.harness.checks.exit_policy import ExitPolicy, find_unexplained_exits
-from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
+from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.node_exits import check_exits
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, RECOVERY, Excuse
@@ -23,6 +25,7 @@ from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
+from support.runs.logs import search_logs
 from support.samples.observations import examined, judge_run
 from support.toys.quirky_system import run_json, write_adapter
 
@@ -167,16 +170,17 @@ def test_a_baseline_that_accepts_the_failure_to_recover_accepts_the_crash(signal
     assert [baseline.accepts(row, failure) for failure in row.failures] == [is_accepted] * 2
 
 
-def write_logs(run, **texts):
+def write_logs(run, patterns=("panic",), **texts):
     for node, text in texts.items():
         (run / node).mkdir()
         (run / node / "node.log").write_bytes(text)
-    return measure_logs(run, ["n1", "n2"], ["node.log"])
+    return search_logs(run, ["n1", "n2"], patterns)
 
 
 def test_each_matching_pattern_has_its_own_signature(tmp_path):
-    logs = write_logs(tmp_path, n1=b"ok\n\xff\ncorrupt page 7\r\n", n2=b"x" * 5000 + b" panic \x1b[0m")
-    check = check_log_patterns([r"page \d$", "absent", "panic"], logs)
+    patterns = [r"page \d$", "absent", "panic"]
+    logs = write_logs(tmp_path, patterns, n1=b"ok\n\xff\ncorrupt page 7\r\n", n2=b"x" * 5000 + b" panic \x1b[0m")
+    check = check_log_patterns(patterns, logs)
     assert check.reason.endswith("n1/node.log:3: corrupt page 7")
     assert check.others[0].reason.endswith(r"xx panic \x1b[0m")
     assert [found.rule for found in all_signatures("", check)] == [r"a line matches page \d$", "a line matches panic"]
@@ -194,7 +198,7 @@ def test_a_line_that_was_printed_during_a_disk_error_does_not_count(tmp_path):
 def test_a_line_in_another_file_of_a_node_with_disk_errors_makes_the_verdict_unknown(tmp_path):
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "db.log").write_text("panic: EIO\n")
-    logs = measure_logs(tmp_path, ["n1"], ["db.log"])
+    logs = search_logs(tmp_path, ["n1"], ["panic"], ["db.log"])
     assert check_log_patterns(["panic"], logs, [excuse("n1", 0, 1)]).verdict is Verdict.UNKNOWN
 
 
@@ -202,6 +206,17 @@ def test_a_missing_log_makes_the_verdict_unknown(tmp_path):
     check = check_log_patterns(["panic"], write_logs(tmp_path, n1=b""))
     assert check.verdict is Verdict.UNKNOWN
     assert "n2/node.log" in check.reason
+
+
+def test_a_fatal_line_is_cited_where_it_can_still_be_read(tmp_path):
+    flood = (b"x" * 1023 + b"\n") * (MAX_LOG_BYTES // 1024)
+    logs = write_logs(tmp_path, n1=flood.join([b"panic: head\n", b"panic: middle\n", b"panic: tail\n"]), n2=b"")
+    shorten_log(tmp_path / "n1" / "node.log")
+    check = check_log_patterns(["panic"], logs)
+    cited = re.findall(r"(n1/[\w.-]+):(\d+): (.*)", f"{check.reason}\n{check.detail}")
+    assert [path for path, _, _ in cited] == ["n1/node.log", "n1/fatal-lines.log", "n1/node.log"]
+    for path, number, text in cited:
+        assert (tmp_path / path).read_text().split("\n")[int(number) - 1] == text
 
 
 def test_lines_printed_during_teardown_do_not_count(tmp_path):

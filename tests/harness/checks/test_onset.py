@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.checks.judge import judge
-from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.definition.builder import define
@@ -19,6 +18,7 @@ from splitbrain.harness.nemesis.history import Begun, Ended
 from splitbrain.harness.run.rounds.retries import FailedPoints
 from splitbrain.harness.store import LOG_TIMES, RunDirectory, save
 from splitbrain.harness.systems.base import Problem
+from support.runs.logs import search_logs
 from support.samples.observations import examined, judge_run
 
 TEST = define(Options(env="sim", nemesis="kill", nodes=3, workload="register"), seed=1)
@@ -79,7 +79,7 @@ def test_a_crash_and_the_failure_to_recover_from_it(check, time_s, point):
 
 def test_an_exit_that_was_noticed_late(run):
     save(run / "n3" / LOG_TIMES, LogTimes(exits=[(int(4.5 * S), -11)]))
-    observations = observe_exit(5, logs=measure_logs(run, TEST.nodes, ["node.log"]))
+    observations = observe_exit(5, logs=search_logs(run, TEST.nodes, ["panic"]))
     assert_blamed(judge_run(TEST, observations, build_history()), "exits", None)
 
 
@@ -93,7 +93,7 @@ def test_the_first_fatal_line_of_any_node(run, time_s, point):
     for node, printed_s in (("n1", 10), ("n2", time_s)):
         (run / node / "node.log").write_text("up\npanic\n")
         save(run / node / LOG_TIMES, LogTimes({"node.log": [(S, 3), (printed_s * S, 9)]}))
-    observations = examined(fatal_log_patterns=["panic"], logs=measure_logs(run, TEST.nodes, ["node.log"]))
+    observations = examined(fatal_log_patterns=["panic"], logs=search_logs(run, TEST.nodes, ["panic"]))
     assert_blamed(judge_run(TEST, observations, build_history()), "log-patterns", point)
 
 

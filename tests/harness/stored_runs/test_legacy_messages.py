@@ -6,7 +6,6 @@ import msgspec
 import pytest
 
 from splitbrain.harness.checks import judge, liveness, points
-from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
@@ -18,6 +17,7 @@ from splitbrain.harness.stored_runs.logs import CitedLine, find_cited_line
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.stored_runs.verification import read_run_row
+from support.runs.logs import search_logs
 from support.samples.observations import examined, judge_run
 
 TEST = define(Options(env="sim", nemesis="none", nodes=1), seed=1)
@@ -36,7 +36,7 @@ def run(tmp_path):
 
 def fail(run, observe=RunObservations, **observed):
     """Return the results of a run with two fatal log lines, as JSON values."""
-    logs = measure_logs(run, ["n1"], ["node.log"])
+    logs = search_logs(run, ["n1"], ["panic", "fatal"])
     observations = observe(fatal_log_patterns=["panic", "fatal"], logs=logs, **observed)
     return json.loads(msgspec.json.encode(judge_run(TEST, observations, [])))
 

@@ -16,6 +16,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.crash_data import CrashData
 from splitbrain.harness.agent.data_files import list_data_paths
+from splitbrain.harness.agent.log_search.files import NodeLogs
+from splitbrain.harness.agent.log_search.stream import SearchedLog
 from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessCounts, ProcessExit
 from splitbrain.harness.agent.stray_data import StrayData
 from splitbrain.harness.environments.base import (
@@ -174,6 +176,8 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
                 address = addresses[host.name]
                 port = self._system.port
                 location = NodeLocation(host.name, address, port, format_directory(index), sys.executable)
+                if patterns := self._system.fatal_log_patterns:
+                    host.log_search = NodeLogs(host.directory, self._system.logs, patterns)
                 self._nodes[host.name] = ProgramNode(host, index, location)
                 self._searches[host.name] = search = StrayData(host.directory, list)
                 self._resources.callback(search.close)
@@ -208,6 +212,13 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
                 write_printed_lines(directory / name / PRINTED_LINES, node.host.output.lines)
             except OSError as error:
                 self.warnings.add(EVIDENCE, f"{name}: its logs could not be saved: {error}", EVIDENCE_ADVICE)
+
+    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog]:
+        if node not in self._nodes:
+            return {}
+        search = self._nodes[node].host.log_search
+        search.catch_up()
+        return search.report()
 
     def list_versions(self) -> Mapping[str, str]:
         return {"python": ", ".join(self._python_versions), **_find_library_versions(self._opened_files.paths)}
@@ -267,6 +278,9 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         commands, variables = await self._describe(AdapterSide.read_commands, target.location, target.is_upgraded)
         self._note_answers(commands=commands, variables=variables)
         await self.crashes.record(node)
+        if not target.programs:
+            target.host.log_search.catch_up()
+            target.host.log_search.settle()
         target.start(commands, add_passed_variables(variables))
 
     def _note_answers(self, **answers: object) -> None:

@@ -16,6 +16,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from splitbrain.harness.agent.clock_layer.skew import DRIFT_UNIT, STARTUP_S, Skew
+from splitbrain.harness.agent.log_search.files import NodeLogs
 from splitbrain.harness.agent.measurements import MAX_LAST_LINES, ClockShift
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.digest import Digest
@@ -67,12 +68,19 @@ class Host:
         random = Random(f"{simulation.seed}/disk/{name}")
         self.disk = HostDisk(directory / "data", simulation.loop, random, self._list_open_flags)
         self.output = HostOutput(directory / "node.log", lambda line: on_line(name, line))
+        self.log_search = NodeLogs(directory, (), ())
+        """The search for fatal lines. It has no logs unless the host is a node, and the adapter has patterns."""
         self._start_count = 0
         (directory / "tmp").mkdir()
 
     def allocate_pid(self) -> int:
         self._start_count += 1
         return _FIRST_PID + self._start_count
+
+    def collect_output(self, is_final: bool = False) -> None:
+        """Read what a program has printed and logged in its last step. `is_final` says that the program has ended."""
+        self.output.collect(self.simulation.loop.now_ns, is_final)
+        self.log_search.catch_up()
 
     def find_next_turn_ns(self, time_ns: int) -> int:
         """Return the first time from `time_ns` on at which the fault `slow` lets a program run."""
@@ -92,6 +100,7 @@ class Host:
         return flags
 
     def close(self) -> None:
+        self.log_search.close()
         self.disk.close()
         self.output.close()
 

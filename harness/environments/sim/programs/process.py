@@ -95,7 +95,7 @@ class Program:
         for disk in (self._host.disk, *self._disks):
             disk.abandon_syncs(self)
         self._simulation.transport.close_all(self)
-        self._host.output.collect(self._loop.now_ns, is_final=True)
+        self._host.collect_output(is_final=True)
         return status
 
     def wait_for_real_exit(self, timeout_s: float) -> None:
@@ -148,7 +148,7 @@ class Program:
             return
         except EscapeError as escape:
             raise build_refusal(self._describe(), escape) from None
-        self._host.output.collect(self._loop.now_ns)
+        self._host.collect_output()
         if reply is SUSPENDED:
             return
         monotonic_ns, timer_ns, wall_reads, monotonic_reads, ending = reply

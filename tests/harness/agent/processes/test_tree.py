@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.processes.pid_file import ProcessError
+from splitbrain.harness.agent.processes.pid_file import Process, ProcessError
 from splitbrain.harness.agent.processes.procfs import read_process_state
-from splitbrain.harness.agent.processes.supervisor import MAX_LOG_BYTES, lock_log, read_log, shorten_log
+from splitbrain.harness.agent.processes.supervisor import MAX_LOG_BYTES, read_log, shorten_log
 from splitbrain.harness.agent.processes.tree import NodeTree, decode_exit_status
 from support.processes.waiting import eventually
 
@@ -144,11 +144,14 @@ def test_a_node_that_was_killed_with_its_keeper_was_killed_by_somebody_else(node
 @pytest.mark.integration
 def test_waiting_for_the_exit_records_lasts_until_the_supervisor_has_written_them(node, tmp_path):
     start(node, "exec sleep 600")
-    with (tmp_path / "node.log").open() as log:
-        lock_log(log.fileno(), is_exclusive=True)  # the supervisor needs this lock to record an exit
+    supervisor = Process(tmp_path / "keeper.pid").state().pid
+    os.kill(supervisor, signal.SIGSTOP)
+    try:
         node.kill(DEADLINE_S)
         with pytest.raises(ProcessError, match="supervisor did not exit"):
             node.wait_for_exit_records(0.05)
+    finally:
+        os.kill(supervisor, signal.SIGCONT)
     node.wait_for_exit_records(DEADLINE_S)
     assert (tmp_path / "ends").read_text().endswith(" -9\n")
 
@@ -180,7 +183,7 @@ def test_a_long_log_keeps_its_beginning_and_its_end_while_the_node_runs(node: No
     flood = f"echo first; yes chatter | head -c {4 * MAX_LOG_BYTES}; : >flooded"
     start(node, f"{flood}; until [ -e go ]; do sleep 0.02; done; echo last; exec sleep 600")
     eventually("it has flooded", (tmp_path / "flooded").exists, DEADLINE_S)
-    eventually("the log is short", lambda: log.stat().st_size <= MAX_LOG_BYTES, DEADLINE_S)
+    eventually("the log is short", lambda: log.stat().st_blocks * 512 <= MAX_LOG_BYTES, DEADLINE_S)
     (tmp_path / "go").touch()
     eventually("the log goes on", lambda: read_log(log).endswith(b"last\n"), DEADLINE_S)
     assert read_log(log).startswith(b"first\nchatter\n")

@@ -13,13 +13,14 @@ import pytest
 from playwright.sync_api import Browser
 
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
+from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.report.page.charts import Leadership, Outage, Period
 from splitbrain.harness.report.page.content import build_report
 from splitbrain.harness.timeline.excerpt import merge_timeline
 from support.processes.browser_page import Opened
+from support.runs.logs import search_logs
 
 SECOND = 10**9
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -119,9 +120,7 @@ def write_results(run: Path, checks: dict[str, Check], faults: Sequence[FaultRow
 
 
 def test_a_fatal_line_is_marked_and_ends_the_timeline(run: Path) -> None:
-    write_results(
-        run, {"log-patterns": check_log_patterns(["e 07[05]"], measure_logs(run, ["n1", "n2"], ["node.log"]))}
-    )
+    write_results(run, {"log-patterns": check_log_patterns(["e 07[05]"], search_logs(run, ["n1", "n2"], ["e 07[05]"]))})
     logs = read_logs(run)
     assert [line for line in logs["n1/node.log around the fatal line"] if line[1]] == [("     71  line 070", True)]
     assert re.findall(r"line (\d+)", build_report(run).content.timeline)[-1] == "070"
