@@ -1,6 +1,6 @@
 """A bug report for the maintainers of the system under test: a directory that needs nothing of splitbrain.
 
-Start reading at `workflow`. The modules in `support` are copied into the report, where they run and confine its script.
+Start reading at `workflow`. The modules in `support` are copied into the report, where they run its script.
 
 The script, `reproduce.sh`, starts all nodes on the data that was saved at a crash, and looks for the run's own failure
 (`symptom`). It has these limits:

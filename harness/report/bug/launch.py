@@ -21,9 +21,9 @@ from splitbrain.harness.systems.support import declares
 SOURCE_SUFFIXES = (".py", ".sh", ".js", ".mjs", ".ts", ".rb", ".pl", ".lua", ".php", ".go", ".java", ".clj", ".exs")
 _SYSTEM_DIRECTORIES = ("/bin/", "/sbin/", "/usr/")
 _PROGRAM_SUFFIXES = (*SOURCE_SUFFIXES, ".jar", ".so")
-_NETWORK_NOTE = (
-    "The nodes get a private network if you have user namespaces or are root. Otherwise they listen only on loopback. "
-    "The script's first line says which applies."
+_ISOLATION_NOTE = (
+    "The nodes run in private namespaces, so you need unprivileged user namespaces or root. They get only the basic "
+    'variables of your shell; to pass more, name them, as in `SPLITBRAIN_PASS_ENV="KV_* RUST_LOG"`.'
 )
 
 
@@ -89,7 +89,7 @@ def launch_processes(draft: Draft, restart: Restart) -> Launch:
         )
 
     guard = _format_guard(layout)
-    notes.append(_NETWORK_NOTE)
+    notes.append(_ISOLATION_NOTE)
     if layout.client_address is None:
         return Launch([*guard, "enter_copy"], aliases, nodes, notes)
     locations = [node.location for node in layout.nodes]

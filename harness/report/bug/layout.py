@@ -1,8 +1,8 @@
 """Decide where the nodes of a reproducer run, and whether their commands are meant for this machine.
 
 The data of a cluster usually names its members, so the nodes get the addresses that they had, in a private network.
-Without Linux namespaces, the script redirects these addresses to loopback. A lone node mostly needs no other address
-than 127.0.0.1. Containers always get the addresses and the directories that they had.
+A lone node mostly needs no other address than 127.0.0.1. Containers always get the addresses and the directories that
+they had.
 """
 
 from __future__ import annotations

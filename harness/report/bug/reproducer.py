@@ -32,6 +32,7 @@ _HEADER = """\
 # The exit status is 1 if the failure shows, 0 if it does not, and 2 if the attempt was inconclusive.
 cd "$(dirname "$0")" || exit 2
 """
+BASIC_VARIABLES = ("PATH", "LD_LIBRARY_PATH", "JAVA_HOME", "PYTHONPATH", "HOME", "USER", "TMPDIR", "LANG", "LC_*", "TZ")
 _CONTAINER_SUPPORT = ("containers.sh", "compose.sh", "engine_settings.py", "exec.sh", "subnet.py")
 
 
@@ -74,6 +75,8 @@ def write_reproducer(draft: Draft, restart: Restart, symptom: Symptom) -> Script
 
     needed_proxies = sorted(filter(is_proxy_variable, draft.values.needed))
     lines = ["set -e", ". ./support/cluster.sh", shlex.join(["ignore_proxies", *needed_proxies]), *launch.entry]
+    if draft.layout.subnet is None:
+        lines.append(shlex.join(["pass_variables", *BASIC_VARIABLES, *draft.values.list_passed_names()]))
     lines += [*draft.values.format_preamble(), *body, "python3 -m support.check"]
     script = draft.directory / SCRIPT
     script.write_text(_HEADER + "".join(f"{line}\n" for line in lines), encoding="utf-8")

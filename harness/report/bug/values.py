@@ -62,6 +62,7 @@ class Values:
         self._node_variables = {name for node in nodes for name in node.read_variables()}
         self._hidden: set[str] = set()
         self._copies: set[Path] = set()
+        self._passed_names: set[str] = set()
         self._create_matchers()
         self.needed = self._words.needed
         """The variables that the reader must export, with the values that they have here."""
@@ -135,10 +136,15 @@ class Values:
             value = os.environ[name]
             if is_proxy_variable(name) or (is_incidental(name) and not is_secret(name, value)):
                 continue
+            self._passed_names.add(name)
             if is_secret(name, value) or self._in_commands.find(value):
                 self.needed[name] = value
             else:
                 self._words.set_default(name, self._words.quote(value, self._in_commands))
+
+    def list_passed_names(self) -> list[str]:
+        """Return the variables that the nodes' commands and files read, or that the reader must export."""
+        return sorted({*self._passed_names, *self.needed})
 
     def format_preamble(self) -> list[str]:
         """Return the commands that check and derive the variables of all words and files so far. They need `REPORT`."""

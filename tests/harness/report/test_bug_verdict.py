@@ -97,3 +97,11 @@ def test_the_support_code_needs_only_the_standard_library_of_an_old_python():
             elif isinstance(node, ast.ImportFrom) and not node.level:
                 imported.add(node.module)
     assert {name.partition(".")[0] for name in imported} <= sys.stdlib_module_names
+
+
+def test_a_fatal_line_is_found_in_the_middle_of_a_long_log(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    STATE.mkdir(exist_ok=True)
+    flood = "all is well\n" * 100_000
+    observer = observe("n1", exits="1", log=f"{flood}{EXIT.line}\n{flood}")
+    assert check.judge(EXIT, [observer]).status == REPRODUCED

@@ -89,6 +89,8 @@ class Observer:
     def __init__(self, name: str, logs: Sequence[str]) -> None:
         self.name = name
         self._logs = logs
+        self._searched_bytes = dict.fromkeys(logs, 0)
+        self._fatal_place: tuple[Path, int] | None = None
         self.answers: list[Answer] = []
         """The answers to the calls of the last round in which all succeeded."""
         self.error = "no reply"
@@ -143,6 +145,39 @@ class Observer:
     def read_log(self) -> list[str]:
         return [line for log in self._logs for line in _read_end(Path(self.name, log)).splitlines()]
 
+    def find_fatal_lines(self, wanted: str) -> tuple[list[str], int] | None:
+        """Return the lines around one that is like the wanted line, and its index. Each byte is searched only once."""
+        for log in self._logs:
+            if self._fatal_place is None:
+                self._search(log, wanted)
+        if self._fatal_place is None:
+            return None
+        path, offset = self._fatal_place
+        lines = _read_chunk(path, offset).decode(errors="replace").splitlines()
+        index = find_similar_line(wanted, lines)
+        return None if index is None else (lines, index)
+
+    def _search(self, log: str, wanted: str) -> None:
+        path = Path(self.name, log)
+        size = path.stat().st_size if path.exists() else 0
+        offset = self._searched_bytes[log] if self._searched_bytes[log] <= size else 0  # the node may have emptied it
+        while offset < size and (chunk := _read_chunk(path, offset)):
+            if find_similar_line(wanted, chunk.decode(errors="replace").splitlines()) is not None:
+                self._fatal_place = path, offset
+                return
+            if not chunk.endswith(b"\n"):  # the rest of its last line is still to come
+                offset += chunk.rfind(b"\n") + 1
+                break
+            offset += len(chunk)
+        self._searched_bytes[log] = offset
+
+
+def _read_chunk(path: Path, offset: int) -> bytes:
+    """Return a part of a file, which ends with a whole line or with the file."""
+    with path.open("rb") as file:
+        file.seek(offset)
+        return file.read(_MAX_LOG_BYTES) + file.readline()
+
 
 def _describe_exception(error: Exception) -> str:
     return " ".join(str(error).split())[:300] or type(error).__name__
@@ -160,6 +195,9 @@ def _read_end(path: Path) -> str:
 def find_similar_line(wanted: str, lines: Sequence[str]) -> int | None:
     """Return the index of the last line with the wanted words, in order. Numbers, paths and dates may differ."""
     words = _list_words(wanted)
+    text = "\n".join(lines)
+    if not all(word in text for word in words):  # this is much faster than a look at each line
+        return None
     for index in reversed(range(len(lines))):
         if not words and _mask_numbers(wanted) not in _mask_numbers(lines[index]):
             continue  # a line such as `E1234 wal.c:17` has no plain word
@@ -193,10 +231,10 @@ def _find_fatal_event(symptom: Symptom, observers: Sequence[Observer]) -> str | 
                 continue
             events.append(f"exited with status {symptom.exit_status}")
         if symptom.line is not None:
-            lines = observer.read_log()
-            index = find_similar_line(symptom.line, lines)
-            if index is None:
+            found = observer.find_fatal_lines(symptom.line)
+            if found is None:
                 continue
+            lines, index = found
             events.append(f"printed: {lines[index].strip()[:300]}")
         if events:
             return f"{observer.name} {', and '.join(events)}"
@@ -243,9 +281,6 @@ def _judge_answers(symptom: Symptom, observers: Sequence[Observer]) -> Verdict |
 
 def _judge_silence(symptom: Symptom, errors: Sequence[str]) -> Verdict:
     summary = f"{', '.join(symptom.silent)} did not serve within {symptom.limit_s:g} s"
-    if (STATE / "redirected").exists():
-        doubt = "without a private network, the nodes may not recognize the addresses from which their peers connect"
-        return Verdict(INCONCLUSIVE, f"{summary}: {errors[0]}; but that proves nothing, since {doubt}")
     for error in errors:
         if symptom.error is None or _is_same_error(symptom.error, error):
             return Verdict(REPRODUCED, f"{summary}: {error}")
@@ -354,13 +389,12 @@ def _print_answers(symptom: Symptom, observer: Observer) -> None:
 def _print_log(symptom: Symptom, observer: Observer, verdict: Verdict) -> None:
     """Print the part of the log that shows the failure, or that may say why the node does not serve."""
     is_bystander = symptom.is_fatal and verdict.status == REPRODUCED
-    lines = observer.read_log()
-    fatal_index = None if symptom.line is None else find_similar_line(symptom.line, lines)
-    if fatal_index is not None:
+    if symptom.line is not None and (found := observer.find_fatal_lines(symptom.line)):
+        lines, fatal_index = found
         # A backtrace may follow, after a dump of the registers.
         quoted = lines[max(0, fatal_index - 2) :][:_MAX_FATAL_LINES]
     elif observer.read_statuses("exits") or not (observer.answers or is_bystander):
-        quoted = lines[-_QUOTED_LINES:]
+        quoted = observer.read_log()[-_QUOTED_LINES:]
     else:
         quoted = []
     for line in quoted:

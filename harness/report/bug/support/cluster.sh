@@ -23,35 +23,43 @@ ignore_proxies() {
     done
 }
 
+# pass_variables PATTERN...: let nodes that are processes inherit only the variables with such names, and the variables
+# that the reader lists in $SPLITBRAIN_PASS_ENV. Any other variable might send a server to the reader's own data.
+pass_variables() {
+    REPORT_VARIABLES="$* $(printf %s "${SPLITBRAIN_PASS_ENV:-}" | tr , ' ')"
+    export REPORT_VARIABLES
+}
+
 # enter_copy [bridged|containers]: run the rest of the script in a temporary copy of this directory, called $REPORT.
 # Afterwards, stop all that it has started, and remove the copy unless $KEEP_COPY is set.
 #
-# The script gets private namespaces if the machine allows that, and otherwise supervisor.py keeps it on loopback.
-# `bridged` is for a script that calls `connect`. With `containers`, the engine provides the private network.
+# The script gets private namespaces, and does not run without them. `bridged` is for a script that calls `connect`.
+# With `containers`, the engine isolates the nodes instead.
 enter_copy() {
-    if [ "${REPORT:-}" = "$PWD" ] && [ -d .state ]; then
-        [ -z "$REPORT_ISOLATION" ] || python3 -c "$ENABLE_LOOPBACK"
+    if [ "${REPORT_ENTERED:-}" = "$PWD" ]; then
+        [ "${1:-}" = containers ] || python3 -c "$ENABLE_LOOPBACK"
         return
     fi
     mode=${1:-}
-    for program in python3 tar setsid flock prlimit; do
+    for program in python3 tar setsid flock; do
         command -v $program >/dev/null || give_up "$program is not installed"
     done
-    REPORT_ISOLATION=
     if [ "$mode" = containers ]; then
         prepare_engine
-        protection=
+        isolation=
         echo "Network: private, in Docker"
-    elif REPORT_ISOLATION=$(find_isolation); then
-        protection=$REPORT_ISOLATION
+    elif isolation=$(find_isolation); then
         echo "Network: private"
     else
-        protection=--shared-network
+        needs='unshare'
+        [ "$mode" != bridged ] || needs='unshare and iproute2'
+        give_up "the servers run only in private namespaces, and none could be created;" \
+            "install $needs, and allow unprivileged user namespaces or run this as root"
     fi
 
     # Unlike /tmp, /var/tmp is usually on a disk, with extended attributes and direct I/O.
     REPORT=$(realpath "$(mktemp -d "${TMPDIR:-/var/tmp}/reproduce.XXXXXX")") || give_up "set TMPDIR to a directory"
-    export REPORT REPORT_ISOLATION
+    export REPORT
     supervisor=
     trap leave_copy EXIT
     # A signal may come just as the trap above begins, and `exit` would not run that again.
@@ -62,7 +70,8 @@ enter_copy() {
     mkdir "$REPORT/.state"
 
     # shellcheck disable=SC2086 # it is a command with options
-    (cd "$REPORT" && exec setsid python3 -m support.supervisor $protection sh reproduce.sh) &
+    (cd "$REPORT" && export REPORT_ENTERED="$REPORT" &&
+        exec setsid python3 -m support.supervisor $isolation sh reproduce.sh) &
     supervisor=$!
     wait $supervisor || true
     supervisor=
@@ -103,7 +112,6 @@ leave_copy() {
 
 # connect CLIENT_ADDRESS NODE=ADDRESS...: give each node a network namespace with its address, and join them all.
 connect() {
-    [ -n "$REPORT_ISOLATION" ] || return 0 # supervisor.py redirects these addresses instead
     ip link add nodes up type bridge
     ip address add "$1/32" dev nodes
     ip route add default dev nodes
@@ -123,7 +131,6 @@ connect() {
 # stand_in_for DIRECTORY: let the nodes find the copy where they had their data in the test, and not what is there now.
 stand_in_for() {
     [ -d "$1" ] || return 0
-    [ -n "$REPORT_ISOLATION" ] || give_up "the nodes might change $1; rename it, or run this as root"
     mount -n --bind "$REPORT" "$1"
 }
 

@@ -1,4 +1,4 @@
-# node.sh NODE COMMAND...: run the command in the node's directory and network, and with the node's own /tmp.
+# node.sh NODE COMMAND...: run the command with the node's directory, network, /tmp and variables.
 # shellcheck shell=sh
 set -eu
 state=$REPORT/.state/$1
@@ -6,9 +6,6 @@ state=$REPORT/.state/$1
 cd "$REPORT/$1"
 shift
 
-# The mark tells supervisor.py to which node a process belongs.
-[ ! -e "$state.mark" ] || exec prlimit --locks="$(cat "$state.mark"):" -- "$@"
-[ -n "$REPORT_ISOLATION" ] || exec "$@"
 [ ! -e "$state.network" ] || set -- nsenter --net="$state.network" "$@"
 
 # Servers keep sockets and locks in /tmp. The machine's entries stay visible, since the program may be one of them.
@@ -17,4 +14,5 @@ if mkdir -m 1777 "$state.tmp" 2>/dev/null; then
 fi
 mkdir -p "$state.tmp/.machine"
 # shellcheck disable=SC2016 # the inner shell expands these
-exec unshare --mount sh -c 'mount -nR /tmp "$0/.machine" && mount -nR "$0" /tmp && exec "$@"' "$state.tmp" "$@"
+set -- unshare --mount sh -c 'mount -nR /tmp "$0/.machine" && mount -nR "$0" /tmp && exec "$@"' "$state.tmp" "$@"
+exec python3 -I -S "$REPORT/support/variables.py" "$@"
