@@ -48,6 +48,7 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import can_simulate
+from splitbrain.harness.systems.client_settings import refuse_for_client_program
 from splitbrain.harness.systems.helpers import list_helper_names
 from splitbrain.harness.systems.support import declares
 from splitbrain.harness.workloads import WORKLOADS, is_served
@@ -196,6 +197,8 @@ def _find_support_problems(test: Test) -> list[str]:
     try:
         if test.tuning != options.RANDOM_TUNING:
             test.settings()
+        if test.client_command is not None:
+            refuse_for_client_program(system, test.settings())
         if workload.has_transactions:
             system.isolation_with(test.settings())
     except UsageError as error:

@@ -12,7 +12,7 @@ from http.client import HTTPConnection, HTTPException
 from random import Random
 from typing import ClassVar, TypeVar
 
-from msgspec import Struct, convert, field, json
+from msgspec import Struct, convert, field, json, structs
 
 from splitbrain.checkers.models.properties import WATCH_MODELS
 from splitbrain.harness.clients import cas_objects
@@ -24,8 +24,8 @@ from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.etcd_watch import Entry, Stream, WatchOptions, select_directory
 from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
+from splitbrain.harness.systems.client_settings import BuiltInDatabase, TunableClient
 from splitbrain.harness.systems.faults import Fault, SkipFault
-from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.systems.run_state import create_random
 
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
@@ -94,7 +94,7 @@ class Defrag(Fault):
             raise SkipFault(error) from error
 
 
-class Etcd(InstalledSystem):
+class Etcd(BuiltInDatabase):
     """The system `etcd`. A serializable read is answered by the node itself, which may be behind.
 
     With `sync=no`, etcd never syncs its files, so a power failure loses acknowledged writes.
@@ -126,6 +126,7 @@ class Etcd(InstalledSystem):
         "elections": ("slow", "fast"),
         "compaction": ("never", "frequent"),  # it ends the streams that other bugs need
     }
+    _client_settings = ("reads", "progress", "padding", "siblings")
     max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "etcd"
     packages: ClassVar[Sequence[str]] = ("etcd-server",)
@@ -222,7 +223,7 @@ def _post(node: NodeLocation, method: str, answer: type[T], **request: object) -
         return client.post(method, answer, **request)
 
 
-class EtcdClient:
+class EtcdClient(TunableClient):
     """A client of one node. A register's version is the version that etcd counts since its key was created."""
 
     def __init__(
@@ -238,9 +239,16 @@ class EtcdClient:
         self._connection.connect()
         self._serializable = serializable
         self._guards_reads = guards_reads
-        self._open_stream = partial(Stream, (node.address, node.port), timeout_s, watches)
-        self._padding = b" " * watches.padding
+        self._open_stream = partial(Stream, (node.address, node.port), timeout_s)
+        self._watches = watches
         self._streams: dict[int, Stream] = {}
+
+    def _apply_settings(self, changed: Mapping[str, str], node: NodeLocation) -> None:
+        if "reads" in changed:
+            self._serializable = True
+        if "isolation" in changed:
+            self._guards_reads = changed["isolation"] != "snapshot-isolation"
+        self._watches = convert({**structs.asdict(self._watches), **changed}, WatchOptions, strict=False)
 
     def read(self, key: object) -> Versioned:
         """Return the key's value and version; null at version 0 if it was never written."""
@@ -297,11 +305,11 @@ class EtcdClient:
         if after is not None:
             if slot in self._streams:
                 self._streams.pop(slot).close()
-            self._streams[slot] = self._open_stream(key, slot, after)
+            self._streams[slot] = self._open_stream(self._watches, key, slot, after)
         return self._streams[slot].poll()
 
     def _encode_item(self, key: object, name: str, value: str) -> dict[str, bytes]:
-        return {"key": f"{key}/{name}".encode(), "value": json.encode(value) + self._padding}
+        return {"key": f"{key}/{name}".encode(), "value": json.encode(value) + b" " * self._watches.padding}
 
     def _update(self, key: object, value: object, *conditions: Mapping[str, object]) -> Versioned | Mismatch:
         """Write the value if the conditions hold, and read the register in the same transaction."""

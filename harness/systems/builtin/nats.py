@@ -29,7 +29,7 @@ from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
-from splitbrain.harness.systems.program import InstalledSystem
+from splitbrain.harness.systems.client_settings import BuiltInDatabase, TunableClient
 
 if TYPE_CHECKING:
     from nats.aio.client import Client as Connection
@@ -98,7 +98,7 @@ cluster {{ name: registers, listen: "0.0.0.0:{node.peer_port}", routes: [{routes
 """
 
 
-class Nats(InstalledSystem):
+class Nats(BuiltInDatabase):
     """The system `nats`."""
 
     about = "buckets and streams of NATS JetStream"
@@ -110,6 +110,7 @@ class Nats(InstalledSystem):
     }
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"blocks": ("small",), "padding": ("300", "1000")}
     exclude_faults = ("disk",)
+    _client_settings = ("padding",)
     max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "nats-server"
     packages: ClassVar[Sequence[str]] = ("nats-server",)
@@ -221,7 +222,7 @@ async def _subscribe(jetstream: JetStreamContext, subject: str, after: int) -> J
     return subscription
 
 
-class NatsClient:
+class NatsClient(TunableClient):
     """A client of one node, which hands requests on to the leader."""
 
     def __init__(
@@ -234,6 +235,12 @@ class NatsClient:
         self._connection: Connection | None = None
         self._jetstream: JetStreamContext | None = None
         self._streams: dict[int, JetStreamContext.PushSubscription] = {}
+
+    def _apply_settings(self, changed: Mapping[str, str], node: NodeLocation) -> None:
+        if "reads" in changed:
+            self._direct = True
+        if "padding" in changed:
+            self._padding = b" " * int(changed["padding"])
 
     async def read(self, key: object) -> object:
         """Return the key's decoded value, or None if it was never written."""

@@ -23,8 +23,8 @@ from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_ti
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
+from splitbrain.harness.systems.client_settings import BuiltInDatabase, TunableClient
 from splitbrain.harness.systems.faults import AddedAction, SkipFault
-from splitbrain.harness.systems.program import InstalledSystem
 
 _ROLE_QUERY = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
 _ISOLATION_LEVELS = {  # a snapshot of the primary has all that was committed, so the two upper levels respect real time
@@ -111,7 +111,7 @@ def _maintain(node: NodeLocation, statement: str) -> str:
     return f"{statement} on {node.name}"
 
 
-class PostgreSQL(InstalledSystem):
+class PostgreSQL(BuiltInDatabase):
     """The system `postgresql`. The first node is the primary."""
 
     about = "a primary with streaming standbys"
@@ -130,6 +130,7 @@ class PostgreSQL(InstalledSystem):
         "checkpoints": ("rare", "frequent"),
     }
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"checkpoints": ("frequent",)}
+    _client_settings = ("reads",)
     max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "postgres"
     packages: ClassVar[Sequence[str]] = ("postgresql",)
@@ -197,7 +198,7 @@ class PostgreSQL(InstalledSystem):
         )
 
 
-class PostgresClient:
+class PostgresClient(TunableClient):
     """A client that writes to one node and reads from another."""
 
     def __init__(
@@ -210,9 +211,26 @@ class PostgresClient:
         """Connect to both nodes. A standby refuses `serializable`, so it gets `repeatable read` instead."""
         self._writes = Session(writes_to, timeout_s)
         self._reads = Session(reads_from, timeout_s)
-        self._level = isolation.replace("-", " ")
-        is_refused = reads_from != writes_to and isolation == "serializable"  # by a standby
-        self._level_of_reads = "repeatable read" if is_refused else self._level
+        self._writes_to = writes_to
+        self._reads_from = reads_from
+        self._isolation = isolation
+        self._timeout_s = timeout_s
+
+    @property
+    def _level(self) -> str:
+        return self._isolation.replace("-", " ")
+
+    @property
+    def _level_of_reads(self) -> str:
+        is_refused = self._reads_from != self._writes_to and self._isolation == "serializable"  # by a standby
+        return "repeatable read" if is_refused else self._level
+
+    def _apply_settings(self, changed: Mapping[str, str], node: NodeLocation) -> None:
+        if "reads" in changed and self._reads_from != node:
+            self._reads.close()
+            self._reads = Session(node, self._timeout_s)
+            self._reads_from = node
+        self._isolation = changed.get("isolation", self._isolation)
 
     def read(self, key: object) -> Versioned:
         """Return the key's value and version; null at version 0 if it has no row."""

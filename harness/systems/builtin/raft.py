@@ -26,6 +26,7 @@ from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Client, Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.clients.cas_objects import CONTENDED, MAX_CAS_ATTEMPTS
 from splitbrain.harness.clients.deletes import find_defined_deletes
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.location import NodeLocation, member_node
 from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed, Connection, Connections, Node
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
@@ -137,6 +138,12 @@ class Raft(System, HasCaveats):
     lacks = frozenset()
     supports_simulation = True
     node_exit_is_failure = True
+
+    def __init_subclass__(cls) -> None:
+        """Raise `UsageError` for a method `client` that would never be called."""
+        super().__init_subclass__()
+        if cls.client is not Raft.client and cls.open_client is Raft.open_client:
+            raise UsageError(f"--system {cls.name}: Raft does not call `client`; override `open_client` instead")
 
     def __init__(
         self,

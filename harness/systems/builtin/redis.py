@@ -20,8 +20,8 @@ from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_ti
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
+from splitbrain.harness.systems.client_settings import BuiltInDatabase, TunableClient
 from splitbrain.harness.systems.faults import AddedAction, SkipFault
-from splitbrain.harness.systems.program import InstalledSystem
 
 _SENTINEL = """
 port {node.peer_port}
@@ -53,7 +53,7 @@ class RewriteLog(AddedAction):
             raise SkipFault(error) from error
 
 
-class Redis(InstalledSystem):
+class Redis(BuiltInDatabase):
     """The system `redis`. The first node is the primary, unless Sentinel chooses another node."""
 
     about = "a primary with asynchronous replicas"
@@ -70,6 +70,7 @@ class Redis(InstalledSystem):
         "rewrites": ("rare", "frequent"),
     }
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"rewrites": ("frequent",)}
+    _client_settings = ("reads",)
     max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "redis-server"
     packages: ClassVar[Sequence[str]] = ("redis-server",)
@@ -140,7 +141,7 @@ class Redis(InstalledSystem):
         return RedisClient(node, reads_here=self.tuning["reads"] == "replica", timeout_s=choose_socket_timeout_s(self))
 
 
-class RedisClient:
+class RedisClient(TunableClient):
     """A client of one node, which it asks for the primary before each operation that needs it."""
 
     def __init__(self, node: NodeLocation, *, reads_here: bool, timeout_s: float = SOCKET_TIMEOUT_S) -> None:
@@ -148,6 +149,10 @@ class RedisClient:
         self._local = RedisConnection(node.address, node.port, timeout_s)
         self._remote_primary: RedisConnection | None = None
         self._reads_here = reads_here
+
+    def _apply_settings(self, changed: Mapping[str, str], node: NodeLocation) -> None:
+        if "reads" in changed:
+            self._reads_here = True
 
     def read(self, key: object) -> object:
         """Return the key's decoded value from the primary, or from this client's node if reads are local."""

@@ -23,7 +23,7 @@ from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_ti
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
 from splitbrain.harness.systems.checks import HasCaveats
-from splitbrain.harness.systems.program import InstalledSystem
+from splitbrain.harness.systems.client_settings import BuiltInDatabase, TunableClient
 
 _SRVR_SHARE = 0.2
 """The share of the status timeout that one `srvr` command gets, since a status call may query several servers."""
@@ -51,7 +51,7 @@ _FREQUENT_SNAPSHOTS = ("-Dzookeeper.snapCount=50", "-Dzookeeper.preAllocSize=16"
 """Each snapshot begins a new log file, which by default takes 64 MB instead of 16 kB."""
 
 
-class ZooKeeper(InstalledSystem, HasCaveats):
+class ZooKeeper(BuiltInDatabase, HasCaveats):
     """The system `zookeeper`. A local read is answered by the server itself, which may be behind."""
 
     about = "the coordination service of Kafka, HBase and others"
@@ -63,6 +63,7 @@ class ZooKeeper(InstalledSystem, HasCaveats):
         "snapshots": ("rare", "frequent"),
     }
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"snapshots": ("frequent",)}
+    _client_settings = ("reads",)
     max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "zookeeper.jar"
     packages: ClassVar[Sequence[str]] = ("zookeeper",)
@@ -149,7 +150,7 @@ def _query_leader_epoch(node: NodeLocation, timeout_s: float) -> int | None:
     return last >> 32 if mode == "leader" else None
 
 
-class ZooKeeperClient:
+class ZooKeeperClient(TunableClient):
     """A client of one server. A register's version counts the updates since its znode was created."""
 
     def __init__(self, node: NodeLocation, *, syncs: bool, timeout_s: float = SOCKET_TIMEOUT_S) -> None:
@@ -160,6 +161,10 @@ class ZooKeeperClient:
         self._client.start(timeout_s)
         self._timeout_s = timeout_s
         self._syncs = syncs
+
+    def _apply_settings(self, changed: Mapping[str, str], node: NodeLocation) -> None:
+        if "reads" in changed:
+            self._syncs = False
 
     def read(self, key: object) -> Versioned:
         """Return the key's decoded value and its version."""
