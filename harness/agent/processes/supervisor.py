@@ -85,7 +85,7 @@ def read_log(path: str | os.PathLike[str]) -> bytes:
 def shorten_log(path: str | os.PathLike[str]) -> None:
     """Replace a long log with what `read_log` returns, if possible. No other process may be writing to the log."""
     with suppress(OSError):
-        if os.stat(path).st_size > MAX_LOG_BYTES:
+        if os.lstat(path).st_size > MAX_LOG_BYTES:  # never a link, which may lead to someone else's file
             shortened = read_log(path)
             with open(path, "r+b") as log:
                 log.write(shortened)

@@ -21,6 +21,7 @@ from splitbrain.harness.agent.deadline import Deadline
 from splitbrain.harness.agent.layers import remove_leftovers
 from splitbrain.harness.agent.mounts import unmount
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
+from splitbrain.harness.agent.processes.supervisor import read_log, shorten_log
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.local import mounts, namespaces, staging, users
 from splitbrain.harness.environments.local.network import NodeNetworks
@@ -273,6 +274,7 @@ class LocalEnvironment(AgentEnvironment):
         await asyncio.to_thread(users.restore_ownership, directories)
         for directory in directories:
             await asyncio.to_thread(remove_leftovers, Path(directory))
+            await asyncio.to_thread(shorten_log, Path(directory, "node.log"))
 
     @classmethod
     async def reclaim_unrecorded(cls, say: Callable[[str], None]) -> None:
@@ -294,12 +296,21 @@ class LocalEnvironment(AgentEnvironment):
             (directory / node).mkdir(parents=True, exist_ok=True)
             for source in (Path(location.directory, name) for name in self._system.logs):
                 try:
-                    await asyncio.to_thread(shutil.copyfile, source, directory / node / source.name)
+                    await asyncio.to_thread(_copy_log, source, directory / node / source.name)
                 except shutil.SameFileError:
                     continue
                 except OSError as error:
                     self.warnings.add(EVIDENCE, f"{node}: no {source.name}: {error.strerror}", EVIDENCE_ADVICE)
             await self._fetch_times(node, directory)
+
+
+def _copy_log(source: Path, target: Path) -> None:
+    """Copy a log as `shutil.copyfile` does, but leave out the freed middle of a node's output."""
+    is_same_file = target.exists() and source.samefile(target)
+    if source.name == "node.log" and not is_same_file:
+        target.write_bytes(read_log(source))
+    else:
+        shutil.copyfile(source, target)
 
 
 async def _change_mounts(node: Node, work: Callable[[], T]) -> T:

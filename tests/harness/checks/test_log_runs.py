@@ -1,7 +1,12 @@
 """Whole runs find a fatal line wherever a node logs it, or say that they could not look."""
 
+import asyncio
+import os
+
 import pytest
 
+from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE, ensure_base_image
+from splitbrain.harness.environments.docker.engine import DockerEngine
 from support.toys.quirky_system import run_json
 
 ADAPTER = '''
@@ -108,3 +113,18 @@ def test_a_log_that_is_emptied_under_load_leaves_the_verdict_unknown(tmp_path, e
 def test_a_log_may_be_emptied_at_each_start(tmp_path, environment):
     checks = run_checks(tmp_path, environment, "none", "--nemesis", "kill", "--interval", "0.3")
     assert checks["log-patterns"]["verdict"] == "valid"
+
+
+@pytest.mark.docker
+def test_the_engine_keeps_all_output_of_a_whole_container(tmp_path):
+    """Its own settings may keep only the last 30 MB."""
+    base = asyncio.run(ensure_base_image(DockerEngine(), print, os.environ.get(BASE_IMAGE_VARIABLE)))
+    image = f"""
+class Imaged(Logger):
+    image = {base!r}
+    def command(self, node, nodes):
+        return ["python3", *super().command(node, nodes)[1:]]
+"""
+    (tmp_path / "logger.py").write_text(ADAPTER.replace("* 6000", "* 40_000") + image)
+    checks = run_json(tmp_path / "logger.py:Imaged", "--env", "docker", "--tuning", "habit=flood")["checks"]
+    assert "panic: in the middle" in checks["log-patterns"]["reason"]
