@@ -22,6 +22,7 @@ from .background import PERIOD_S, resident_kilobytes
 from .crash_data import CrashData
 from .data_files import DataFiles
 from .layers import LINK, FaultLayers, find_obstacles
+from .log_search.journal import search_journal
 from .log_search.searcher import Searcher
 from .logs import LogFollower, TraceFollower, add_logged_output, count_printed_bytes, read_last_lines
 from .measurements import (
@@ -59,7 +60,7 @@ from .processes.exec_supervisor import CommandResult
 from .processes.pid_file import Process, ProcessError
 from .processes.procfs import are_stopped, read_cpu_quota, read_process_state
 from .processes.supervisor import TIMES_FILE, read_log, shorten_log
-from .processes.systemd import open_node_process
+from .processes.systemd import SystemdService, open_node_process
 from .processes.tree import NodeProcess, RoleTrees
 from .stray_data import StrayData
 
@@ -557,7 +558,12 @@ class Agent:
     def search_logs(self, settings: Arguments, limit_s: float, is_before_start: bool) -> object:
         """Return what the search for fatal lines has found; see `Searcher`. The first call starts the search."""
         self._searcher.start(**settings)
-        return self._searcher.ask(limit_s, is_before_start and self._node.state() is None)
+        if is_before_start:
+            return self._searcher.ask(limit_s, is_before_start=self._node.state() is None)
+        logs = self._searcher.ask(limit_s, is_before_start=False)
+        if isinstance(self._node, SystemdService) and _LOG_FILE in logs:
+            logs[_LOG_FILE] = search_journal(self._unit, self._node.began_s, settings["patterns"])
+        return logs
 
     def sample(self) -> ProcessSample:
         """Return the state of the node's process, and the length of its log."""

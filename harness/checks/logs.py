@@ -149,6 +149,8 @@ def _find_number(path: Path, line: MatchedLine) -> int | None:
     # Imported here, because simulated runs need none of its imports.
     from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap
 
+    if line.offset is None:
+        return None
     with path.open("rb") as file:
         file.seek(HEAD_BYTES)
         gap_end, removed = find_gap(file.read(MAX_GAP_BYTES))

@@ -49,7 +49,7 @@ class Searcher:
         command = [sys.executable, "-P", "-m", __name__, str(self._directory)]
         self._process.start(command, self._directory, self._directory / "agent.log", {})
 
-    def ask(self, limit_s: float, is_before_start: bool) -> object:
+    def ask(self, limit_s: float, is_before_start: bool) -> dict[str, object]:
         """Return a `SearchedLog` for each name, once the search has reached the current ends or `limit_s` is over.
 
         `is_before_start` says that the node is about to be started. Raises `ProcessError` if there is no answer.
@@ -63,7 +63,7 @@ class Searcher:
             if time.monotonic() > deadline_s:
                 raise ProcessError("the process that searches the logs does not answer; a pattern may be too slow")
             time.sleep(_POLL_S / 5)
-        return reply["logs"]
+        return dict(reply["logs"])
 
     def remove(self, deadline_s: float) -> None:
         """Kill the searcher, and remove its files."""

@@ -24,11 +24,13 @@ _LENGTH_BEFORE_MATCH = 100
 class MatchedLine(NamedTuple):
     """A line that matches a pattern. `offset` counts the bytes before it, including any that were removed since.
 
+    A line of the journal has no offset.
+
     `text` is the line or, of a long line, the part around the match. The match begins at `column` of that text.
     """
 
     pattern: str
-    offset: int
+    offset: int | None
     text: str
     column: int
 

@@ -47,7 +47,8 @@ class SystemdService(NodeProcess):
         initial_state_file = directory / "found.service"
         if not initial_state_file.exists():
             initial_state_file.write_text(f"{'start' if self.state() else 'stop'} {unit}\n", encoding="ascii")
-        self._began_s = initial_state_file.stat().st_mtime
+        self.began_s = initial_state_file.stat().st_mtime
+        """The Unix time at which the run first looked at the unit."""
         self._last_seen: object = None
         self._logged_exits: dict[str, ProcessExit] = {}
 
@@ -103,7 +104,7 @@ class SystemdService(NodeProcess):
         exits = super()._list_exits()
         if (seen := (self._read_property("ExecMainPID"), exits)) != self._last_seen:
             self._last_seen = seen
-            self._logged_exits |= _find_logged_exits(_read_journal(self._unit, self._began_s))
+            self._logged_exits |= _find_logged_exits(_read_journal(self._unit, self.began_s))
         panics = self._logged_exits.values()
         return [*panics, *(ending for ending in exits if all(ending.pid != panic.pid for panic in panics))]
 

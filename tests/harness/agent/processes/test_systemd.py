@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.agent.log_search.journal import search_journal
 from splitbrain.harness.agent.processes.systemd import SystemdService
 from splitbrain.harness.environments.ssh import installation
 from support.processes.waiting import eventually
@@ -132,6 +133,13 @@ def test_a_panic_is_found_in_the_journal_after_systemd_has_restarted_the_unit(sy
     systemd.with_name("journalctl").chmod(0o755)
     exits = SystemdService("demo", directory).unexpected_exits()
     assert [(ending.pid, ending.code, ending.panic.message) for ending in exits] == [(2, 2, report[0])]
+
+
+def test_the_journal_can_show_a_fatal_line_but_not_its_absence(systemd: Path) -> None:
+    systemd.with_name("journalctl").write_text("#!/bin/sh\necho ready; echo 'panic: bad index'\n")
+    systemd.with_name("journalctl").chmod(0o755)
+    assert [match.text for match in search_journal("demo", 1, ["^panic"]).matches] == ["panic: bad index"]
+    assert search_journal("demo", 1, ["absent"]).omissions
 
 
 def test_a_step_of_cleaning_that_fails_stops_no_other_and_can_be_repeated(systemd: Path, directory: Path) -> None:
