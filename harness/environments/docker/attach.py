@@ -287,9 +287,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
             self._details[node] = details
             if proxies := ", ".join(_list_undeclared_proxies(details)):
                 problem = f"the container {self._hosts[node]} could bypass the fault through its proxy"
-                advice = (
-                    f"create it without {proxies}, or allow these in {PASS_VARIABLE}"
-                )
+                advice = f"create it without {proxies}, or allow these in {PASS_VARIABLE}"
                 self._proxy_obstacles = dict.fromkeys(_BYPASSED_BY_PROXY, f"{problem}: {advice}")
                 self.capabilities -= _BYPASSED_BY_PROXY
 

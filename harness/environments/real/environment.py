@@ -14,7 +14,7 @@ from abc import abstractmethod
 from collections import ChainMap
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext, suppress
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path, PurePosixPath
 
 import msgspec
@@ -144,7 +144,6 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         )
         self.crashes = CrashRecorder(self.now_ns, self._inspect_node, self._save_crash, self._fetch_crash)
         self.crashes.no_data = self.why_no_data(system.service)
-        self._log_search = AgentLogSearch(self._call_agent, system, self._list_log_files())
         self._fault_methods = FaultMethods(self, system)
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
@@ -612,6 +611,10 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
                     with suppress(OSError):  # a check would take a part of the file, or an earlier copy, for the whole
                         target.unlink()
             await self._fetch_times(node, directory)
+
+    @cached_property
+    def _log_search(self) -> AgentLogSearch:
+        return AgentLogSearch(self._call_agent, self._system, self._list_log_files())
 
     def _list_log_files(self) -> Sequence[str]:
         """Return the adapter's logs that are files which the agents can read."""

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.agent.variables import BASIC_VARIABLES
 from splitbrain.harness.report.bug.client import ClientWriter, ReportClient
 from splitbrain.harness.report.bug.launch import Draft, Launcher, launch_processes, locate_files
 from splitbrain.harness.report.bug.launch_compose import launch_compose
@@ -32,7 +33,6 @@ _HEADER = """\
 # The exit status is 1 if the failure shows, 0 if it does not, and 2 if the attempt was inconclusive.
 cd "$(dirname "$0")" || exit 2
 """
-BASIC_VARIABLES = ("PATH", "LD_LIBRARY_PATH", "JAVA_HOME", "PYTHONPATH", "HOME", "USER", "TMPDIR", "LANG", "LC_*", "TZ")
 _CONTAINER_SUPPORT = ("containers.sh", "compose.sh", "engine_settings.py", "exec.sh", "subnet.py")
 
 
@@ -76,7 +76,7 @@ def write_reproducer(draft: Draft, restart: Restart, symptom: Symptom) -> Script
     needed_proxies = sorted(filter(is_proxy_variable, draft.values.needed))
     lines = ["set -e", ". ./support/cluster.sh", shlex.join(["ignore_proxies", *needed_proxies]), *launch.entry]
     if draft.layout.subnet is None:
-        lines.append(shlex.join(["pass_variables", *BASIC_VARIABLES, *draft.values.list_passed_names()]))
+        lines.append(shlex.join(["pass_variables", *BASIC_VARIABLES, *draft.values.export_node_variables()]))
     lines += [*draft.values.format_preamble(), *body, "python3 -m support.check"]
     script = draft.directory / SCRIPT
     script.write_text(_HEADER + "".join(f"{line}\n" for line in lines), encoding="utf-8")

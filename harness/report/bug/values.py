@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.nodes.variables import omit_basic, read_passed_variables
 from splitbrain.harness.report.bug.leaks import LeakSearch
 from splitbrain.harness.report.bug.shell_words import SUPPORT, ShellWords
 from splitbrain.harness.report.bug.support.clients import is_proxy_variable
@@ -62,7 +63,8 @@ class Values:
         self._node_variables = {name for node in nodes for name in node.read_variables()}
         self._hidden: set[str] = set()
         self._copies: set[Path] = set()
-        self._passed_names: set[str] = set()
+        self._exported: set[str] = set()
+        self._passed_in_run = results.passed_variables
         self._create_matchers()
         self.needed = self._words.needed
         """The variables that the reader must export, with the values that they have here."""
@@ -125,7 +127,7 @@ class Values:
         return [f"{create_directory} && sh {self.quote(str(template))} > {self.quote(str(path))}"]
 
     def _pass_on_variables(self, code: str, *, is_source: bool = False) -> None:
-        """Let the script have those variables of this shell that the code reads. Local nodes inherit them too."""
+        """Let the script have those variables of this shell that the code reads."""
         names = os.environ.keys() & re.findall(_VARIABLE_READ, code)
         # A program may also read its variables in a loop over their names.
         quoted = os.environ.keys() & re.findall(r"""["']([A-Z][A-Z\d_]+)["']""", code)
@@ -136,15 +138,25 @@ class Values:
             value = os.environ[name]
             if is_proxy_variable(name) or (is_incidental(name) and not is_secret(name, value)):
                 continue
-            self._passed_names.add(name)
-            if is_secret(name, value) or self._in_commands.find(value):
-                self.needed[name] = value
-            else:
-                self._words.set_default(name, self._words.quote(value, self._in_commands))
+            self._export(name, value)
 
-    def list_passed_names(self) -> list[str]:
-        """Return the variables that the nodes' commands and files read, or that the reader must export."""
-        return sorted({*self._passed_names, *self.needed})
+    def _export(self, name: str, value: str) -> None:
+        self._exported.add(name)
+        if is_secret(name, value) or self._in_commands.find(value):
+            self.needed[name] = value
+        else:
+            self._words.set_default(name, self._words.quote(value, self._in_commands))
+
+    def export_node_variables(self) -> list[str]:
+        """Let the script have the variables that the user passes to nodes. Return all names that its nodes inherit.
+
+        The stored run can only narrow the names. A run that recorded none gave its nodes the whole shell.
+        """
+        for name, value in read_passed_variables().items():
+            if name.isidentifier() and name in omit_basic(self._passed_in_run or ()):
+                self._export(name, value)
+        names = self._exported | self.needed.keys()
+        return sorted(names if self._passed_in_run is None else names.intersection(self._passed_in_run))
 
     def format_preamble(self) -> list[str]:
         """Return the commands that check and derive the variables of all words and files so far. They need `REPORT`."""

@@ -80,6 +80,16 @@ def test_a_node_gets_only_the_basic_variables_and_those_that_the_reader_names(co
 
 
 @pytest.mark.slow
+def test_a_node_gets_the_variables_that_were_passed_in_the_run_and_no_others(tmp_path, monkeypatch):
+    for name, value in {"SPLITBRAIN_PASS_ENV": "KV_MODE", "KV_MODE": "fast", "KV_WAL": "elsewhere"}.items():
+        monkeypatch.setenv(name, value)
+    fail(tmp_path, "--workload register")
+    export_with_setup(tmp_path, repr(f'echo "$KV_WAL" >{tmp_path}/seen; env | grep ^KV_ >>{tmp_path}/seen'))
+    assert follow(tmp_path / "report").returncode == 1
+    assert (tmp_path / "seen").read_text().split() == ["KV_MODE=fast"]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [None, signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGKILL])
 def test_daemons_of_the_set_up_are_stopped_and_the_reader_s_processes_are_not(copy, ending):
     scratch = copy / "scratch"

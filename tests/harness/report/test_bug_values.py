@@ -45,7 +45,7 @@ def create(directory=NOWHERE, shell=(), *, run=NOWHERE, stored=(), **answers):
     system = type("Kv", (System,), {"__module__": "builtins", **methods})()
     nodes = describe_nodes(system, ["n1", "n2"], directory, "loopback")
     with mock.patch.dict(os.environ, shell):
-        values = Values(system, nodes, run, SimpleNamespace(variables=stored), directory)
+        values = Values(system, nodes, run, SimpleNamespace(variables=stored, passed_variables=None), directory)
     values.nodes = nodes
     return values
 
