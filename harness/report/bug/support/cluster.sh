@@ -37,7 +37,10 @@ pass_variables() {
 # With `containers`, the engine isolates the nodes instead.
 enter_copy() {
     if [ "${REPORT_ENTERED:-}" = "$PWD" ]; then
-        [ "${1:-}" = containers ] || python3 -c "$ENABLE_LOOPBACK"
+        [ "${1:-}" != containers ] || return 0
+        python3 -c "$ENABLE_LOOPBACK"
+        # The test's processes had low IDs too. A server refuses to start if the ID in its old lock file is in use.
+        [ $$ != 1 ] || { echo 30000 >/proc/sys/kernel/ns_last_pid; } 2>/dev/null || true
         return
     fi
     mode=${1:-}
