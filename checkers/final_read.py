@@ -4,7 +4,7 @@ A history without a final read may be linearizable and still prove nothing. So e
 after all its updates had returned. For a queue, that is a `dequeue` that found it empty.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -76,13 +76,18 @@ def check_eventually(history: History, model: Model, budget: Budget) -> Result:
 
 def _drop_earlier_reads(history: History, model: Model, final: FinalRead) -> History:
     """Return the history without the reads that are not final, except those whose results are impossible."""
-    last = {key: op.call_rank for key, op in _find_final_reads(history, final).items()}
+    last = {op.call_rank for op in _find_final_reads(history, final).values()}
+    return drop_possible_reads(history, model, final, last)
+
+
+def drop_possible_reads(history: History, model: Model, final: FinalRead, kept_ranks: Collection[int] = ()) -> History:
+    """Return the history without the reads that some order of the updates explains, unless their calls are kept."""
     is_satisfiable = _make_satisfiable(history, model)
     is_ahead = _make_is_ahead(history, model)
     indexes = [
         index
         for index, op in enumerate(history)
-        if not final.matches(op) or last.get(op.key) == op.call_rank or not is_satisfiable(op) or is_ahead(op)
+        if not final.matches(op) or op.call_rank in kept_ranks or not is_satisfiable(op) or is_ahead(op)
     ]
     return history.part(indexes)
 

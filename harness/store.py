@@ -39,6 +39,9 @@ INTERRUPTED = "interrupted"
 CHECK_STATE = "check.state"
 """Whether a campaign's run has found a violation, in case it cannot save its results (`run.files.violation_marker`)."""
 
+CHECKPOINT = "checkpoint.json"
+"""What the check of a campaign's run needs if the run is stopped; see `run.files.checkpoint`."""
+
 NODE_FILES = "node-files.json"
 """The list of the files that real nodes left in their directories; see `run.files.nodes`."""
 

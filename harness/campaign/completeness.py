@@ -55,14 +55,15 @@ def check_completeness(campaign: CampaignDirectory, before_summary: bool = False
         for record, problem in checked
         if record.finished and (problem is None or _matches_planned_job(record, jobs))
     ]
-    problems |= _find_repeated_jobs(counted)
+    completing = [record for record in counted if record.row is not None and record.row.completes_job]
+    problems |= _find_repeated_jobs(completing)
     finished = before_summary or campaign.finished
     if finished:
         for record, _ in checked:
             if record.row is None:
                 problems.setdefault(record.run.name, "row.json is missing")
     rows = {record.run.name: record.row for record in counted if record.row is not None}
-    unmerged = _describe_unmerged_shards(definition, jobs, {record.job for record in counted})
+    unmerged = _describe_unmerged_shards(definition, jobs, {record.job for record in completing})
     messages = [f"{short(name)}: {problem}" for name, problem in problems.items()]
     if finished and not before_summary:
         messages += _compare_with_summary(campaign, rows, problems, len(jobs), unmerged)
@@ -92,6 +93,8 @@ def _find_problem(record: RunRecord, definition: Definition, jobs: Mapping[str, 
         return "job.json belongs to another run"
     if (assignment.cell, assignment.seed) != (job.cell, job.seed):
         return "the cell or seed in job.json differs from the plan"
+    if record.problem is None and record.row is not None and record.row.awaits_check:
+        return f"its history has not been checked: {record.row.unchecked}; resume the campaign, or delete the run"
     return record.problem or find_missing_file(record)
 
 

@@ -8,6 +8,7 @@ whenever the campaign is killed, they show which runs had finished and which wer
 - `003-17/job.json`: The cell and the seed of the run. The file is written before the run starts.
 - `003-17/output.txt`: What the run printed.
 - `003-17/check.state`: Whether the run has found a violation, in case the run cannot save its results.
+- `003-17/checkpoint.json`: What is needed to check the run if it is stopped. A run with results has none.
 - `003-17/row.json`: The outcome of the run. The file is written last.
 - `003-17/shrunk/`: The shrunk run, if the campaign has shrunk the failure.
 - `003-17.2/`: The second attempt at the run, after the first attempt was interrupted.

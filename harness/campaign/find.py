@@ -28,6 +28,7 @@ from splitbrain.harness.campaign.directory import (
 from splitbrain.harness.campaign.plan.load import Table, apply_overrides, load_plan
 from splitbrain.harness.campaign.plan.schema import Gate, Plan
 from splitbrain.harness.campaign.plan.secrets import could_conceal
+from splitbrain.harness.campaign.stopped import check_stopped_runs
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord, Timestamp
@@ -101,25 +102,30 @@ def _reject_symlink(path: Path) -> None:
 def find_campaign_for_gate(store: Path, text: str, options: Table, now: float) -> tuple[CampaignDirectory, Gate]:
     """Return the campaign for a gate to evaluate, and the plan's gate settings overridden by `options`.
 
-    A plan's name or file selects only its newest campaign. Raises `UsageError` if that campaign is damaged or
-    unfinished, or if it tested something other than the plan in the file.
+    Its stopped runs are checked first, with only such custom code as the plan's file names. A plan's name or file
+    selects only its newest campaign. Raises `UsageError` if that campaign is damaged, if it is unfinished and has no
+    failure, or if it tested something other than the plan in the file.
     """
-    if (entry := find_newest(store, text)) is None:
-        campaign = find_campaign(store, text)
-    else:
-        campaign = entry.campaign
+    entry = find_newest(store, text)
+    if entry is not None:
         _require_usable(entry, now, "judge")
-        if not campaign.finished:
-            advice = _MERGE_HINT if campaign.definition().parts else "wait for it, continue it with --resume"
-            raise _build_unusable_error(entry, f"has not ended: {advice}", "judge")
+    campaign = find_campaign(store, text) if entry is None else entry.campaign
     definition = campaign.definition()
-    if not Path(text).is_file():
+    plan = load_plan(Path(text), {"gate": options}) if Path(text).is_file() else None
+    check_stopped_runs(campaign, () if plan is None else (*plan.axes.system, *plan.axes.workload))
+    if entry is not None and not campaign.finished and not _has_failure(campaign):
+        advice = _MERGE_HINT if definition.parts else "wait for it, continue it with --resume"
+        raise _build_unusable_error(entry, f"has not ended: {advice}", "judge")
+    if plan is None:
         return campaign, load_plan(None, apply_overrides(definition.plan, {"gate": options})).gate
-    plan = load_plan(Path(text), {"gate": options})
     if changes := _describe_plan_changes(definition, plan, _IGNORED_SETTINGS):
         hint = "run a campaign with this plan, or name a campaign's directory to evaluate it anyway"
         raise UsageError(f"{campaign.path}: it tested something other than {text}: {changes}; {hint}")
     return campaign, plan.gate
+
+
+def _has_failure(campaign: CampaignDirectory) -> bool:
+    return any(row.failures for row in check_completeness(campaign).rows)
 
 
 def find_campaign_to_resume(

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -17,6 +18,7 @@ import msgspec
 
 from splitbrain.harness.campaign.completeness import Completeness, check_completeness, list_absent_shards
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, CampaignDirectory, Definition, require_writable
+from splitbrain.harness.campaign.stopped import check_stopped_runs
 from splitbrain.harness.campaign.summary import Summary, summarise
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.explore.memory import merge_sweeps, read_sweeps
@@ -38,6 +40,8 @@ def merge_shards(shards: Sequence[CampaignDirectory], store: Path, now: float) -
     missing. Raises `UsageError` if the shards belong to different plans, and `EnvironmentFailure` if copying fails.
     Drafts that killed merges left in the store are removed.
     """
+    for shard in shards:
+        check_stopped_runs(shard)
     checked_shards = [check_completeness(shard) for shard in shards]
     first = checked_shards[0].definition
     # Merged and unsharded campaigns plan all runs, so they fit together however they were split.
@@ -61,7 +65,9 @@ def merge_shards(shards: Sequence[CampaignDirectory], store: Path, now: float) -
         with _open_draft(merged) as draft:
             save(draft.path / CAMPAIGN_FILE, definition)
             for record in worst.values():
-                _copy_run(draft, record)
+                _copy_run(draft, record, attempt=1)
+            for attempt, record in _number_interrupted_runs(checked_shards):
+                _copy_run(draft, record, attempt)
             copied = check_completeness(draft, before_summary=True)
             summary = summarise(merged, copied.planned.runs, copied.rows, [*missing, *copied.planned.missing])
             save(draft.summary, summary)
@@ -130,7 +136,9 @@ def _describe_shard_problems(
     A shard that has not ended is reported too.
     """
     hidden = [
-        record.run.name for record in checked.records if _hides_failure(_get_row(worst[record.job]), _get_row(record))
+        record.run.name
+        for record in _list_completing(checked)
+        if _hides_failure(_get_row(worst[record.job]), _get_row(record))
     ]
     problems = [*checked.problems, *(f"{run}: another shard has the same run with another failure" for run in hidden)]
     lines = [f"{shard.name}: {line}" for line in problems]
@@ -150,10 +158,24 @@ def _hides_failure(selected: Row, dropped: Row) -> bool:
 def _select_worst_runs(checked_shards: Sequence[Completeness]) -> dict[str, RunRecord]:
     """Return the run with the worst outcome for each job key, across all shards."""
     worst: dict[str, RunRecord] = {}
-    for record in (record for checked in checked_shards for record in checked.records):
+    for record in (record for checked in checked_shards for record in _list_completing(checked)):
         if record.job not in worst or _rank_severity(record) < _rank_severity(worst[record.job]):
             worst[record.job] = record
     return worst
+
+
+def _list_completing(checked: Completeness) -> list[RunRecord]:
+    return [record for record in checked.records if _get_row(record).completes_job]
+
+
+def _number_interrupted_runs(checked_shards: Sequence[Completeness]) -> Iterator[tuple[int, RunRecord]]:
+    """Yield each invalid run that was interrupted, with a number for its attempt. It counts beside its repeat."""
+    records = (record for checked in checked_shards for record in checked.records)
+    distinct = {(each.job, _get_row(each).began): each for each in records if not _get_row(each).completes_job}
+    attempts = Counter[str]()
+    for record in distinct.values():
+        attempts[record.job] += 1
+        yield 1 + attempts[record.job], record
 
 
 def _rank_severity(record: RunRecord) -> tuple[int, bool]:
@@ -167,14 +189,14 @@ def _get_row(record: RunRecord) -> Row:
     return record.row
 
 
-def _copy_run(draft: CampaignDirectory, record: RunRecord) -> None:
+def _copy_run(draft: CampaignDirectory, record: RunRecord, attempt: int) -> None:
     """Copy a run into the merged campaign, and update the campaign name in its `job.json` and `row.json`."""
-    path = draft.path / record.job
+    path = draft.path / (record.job if attempt == 1 else f"{record.job}.{attempt}")
     name = draft.name
     assert record.assignment is not None, "a run with a row has an assignment"
     _copy_directory(record.run, path)
-    save(path / "job.json", msgspec.structs.replace(record.assignment, campaign=name, attempt=1))
-    save(path / "row.json", msgspec.structs.replace(_get_row(record), campaign=name, run=f"{name}/{record.job}"))
+    save(path / "job.json", msgspec.structs.replace(record.assignment, campaign=name, attempt=attempt))
+    save(path / "row.json", msgspec.structs.replace(_get_row(record), campaign=name, run=f"{name}/{path.name}"))
 
 
 def _copy_directory(source: Path, target: Path) -> None:

@@ -49,7 +49,7 @@ from splitbrain.harness.checks.wanted import is_wanted_exit, put_wanted_first
 from splitbrain.harness.clients.base import is_timeout_error
 from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.cluster.ledger import EXITS, HISTORY_CHECK, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
 from splitbrain.harness.definition.layers import tests_first_start
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.gaps import Effect, Gap
@@ -107,12 +107,9 @@ def judge(
 ) -> Judgement:
     """Run all checks on the history and the observations of one cluster.
 
-    Calls `on_violation`, possibly several times, once the run is known to be invalid, before any further check that may
-    take long.
+    Calls `on_violation` if a check other than that of the history has failed, before the history is checked. That may
+    take long, and only the history can be checked again later.
     """
-    is_history_in_doubt = any(HISTORY_CHECK in each.checks and not each.is_certain for each in observations.excuses)
-    if observations.layer_failure is not None or is_history_in_doubt:  # a violation would be withdrawn
-        on_violation = _do_nothing
     faults = tuple(_review_interruption(row, observations.excuses) for row in _list_faults(events, observations))
     faults = _review_refusals(test, faults)
     requests = Requests(test, observations, faults, events)
@@ -127,8 +124,6 @@ def judge(
     checks = _name_earlier_crashes(checks, test, observations, faults, events, onsets)
 
     verdict = merge(check.verdict for check in checks.values())
-    if verdict is Verdict.INVALID:
-        on_violation()
     deciding = _find_deciding_check(checks, verdict, observations, events)
     suspects = list_suspect_requests(checks[deciding], faults, events)
     last_hit = find_last_hit(faults, observations.rounds, onsets.date_first(deciding, checks[deciding]), suspects)
@@ -173,7 +168,7 @@ def _run_checks(
     if stats.verdict is Verdict.VALID:
         stats = _check_purpose(test, events) or stats
     return {
-        "linearizable": check_history(test, events, phase_ends_ns, on_violation, is_cut_short, observations.excuses),
+        "linearizable": check_history(test, events, phase_ends_ns, is_cut_short, observations.excuses),
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": requests.check,

@@ -184,6 +184,10 @@ class Results(msgspec.Struct, frozen=True):
     """The names of the shell's variables that nodes and helpers got, without their values. The field is absent if the
     nodes were not programs, as with the built-in Raft in the simulator.
     """
+    stopped: str | UnsetType = UNSET
+    """Only for a run that did not come to its end, and in whose files a violation was found later: how its process
+    ended, such as `interrupted` or `out of time`.
+    """
 
     @property
     def failed_checks(self) -> dict[str, Check]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -244,6 +244,8 @@ class DisruptionLedger:
         self.downtime: list[Downtime] = []
         self.excuses: list[Excuse] = []
         self.gaps: list[Gap] = []
+        self.on_excuse: Callable[[], None] = lambda: None
+        """Called when an excuse has been added, which is before the fault that it excuses takes effect."""
         self._machines = machines
         self._exits = exits
         self._down = defaultdict[Node, dict[str, Downtime]](dict)
@@ -349,7 +351,7 @@ class DisruptionLedger:
             excuse.is_certain = is_certain
             excuse.output = (printed, None)
             excuse.signals = signals
-            self.excuses.append(excuse)
+            self._add_excuse(excuse)
             self._open.append(excuse)
             if is_unsettling:
                 self._unsettling.append(excuse)
@@ -360,7 +362,7 @@ class DisruptionLedger:
     ) -> Excuse:
         """Excuse the node, or else the cluster, for a period that is over."""
         begin, end = (time_ns / 1e9 for time_ns in period_ns)
-        self.excuses.append(Excuse(node=node, checks=tuple(checks), reason=reason, until=until, begin=begin, end=end))
+        self._add_excuse(Excuse(node=node, checks=tuple(checks), reason=reason, until=until, begin=begin, end=end))
         return self.excuses[-1]
 
     async def withdraw(self, node: Node, until: str, delay_s: float = 0) -> bool:
@@ -388,7 +390,7 @@ class DisruptionLedger:
         excuse = Excuse(node=node, checks=(EXITS,), reason=reason, until=NEXT_START, begin=time_s, end=time_s)
         excuse.output = (0, 0)
         excuse.signals = signals
-        self.excuses.append(excuse)
+        self._add_excuse(excuse)
 
     def retract(self, node: Node, reason: str) -> None:
         """Delete the node's open excuse with this reason, because that has turned out not to apply."""
@@ -396,6 +398,10 @@ class DisruptionLedger:
         self._close_excuses(retracted)
         for excuse in retracted:
             self.excuses.remove(excuse)
+
+    def _add_excuse(self, excuse: Excuse) -> None:
+        self.excuses.append(excuse)
+        self.on_excuse()
 
     def _list_open(self, node: Node, until: str) -> list[Excuse]:
         return [excuse for excuse in self._open if (excuse.node, excuse.until) == (node, until)]
@@ -415,12 +421,12 @@ class DisruptionLedger:
             excuse = Excuse(node=None, checks=(RECOVERY,), reason=reason, until="the reads end", begin=since_ns / 1e9)
             excuse.end = self._now_s
             excuse.is_certain = False
-            self.excuses.append(excuse)
+            self._add_excuse(excuse)
 
     def doubt_run(self, reason: str | None, checks: Iterable[str]) -> None:
         """Given a reason, note that it may explain any failure of these checks."""
         if reason is not None and not self._has_excuse(reason):
-            self.excuses.append(build_doubt(reason, checks))
+            self._add_excuse(build_doubt(reason, checks))
 
     def _has_excuse(self, reason: str) -> bool:
         return any(excuse.reason == reason for excuse in self.excuses)
@@ -430,7 +436,7 @@ class DisruptionLedger:
     def note_wrong_clock(self, node: Node, error: ClockError, reason: str, until: str = CLOCK_CORRECTED) -> None:
         """Note that the node's clock may have this error from now on."""
         excuse = Excuse(node=node, checks=(HISTORY_CHECK,), reason=reason, until=until, begin=self._now_s, clock=error)
-        self.excuses.append(excuse)
+        self._add_excuse(excuse)
         self._wrong_clocks.append(excuse)
 
     def note_right_clock(self, node: Node) -> None:
@@ -465,7 +471,7 @@ class DisruptionLedger:
         if gap.effect is Effect.RUN_UNKNOWN and not self._has_excuse(gap.message):
             doubt = build_doubt(gap.message, explains)
             doubt.untested = (gap.topic,)
-            self.excuses.append(doubt)
+            self._add_excuse(doubt)
 
     def close(self) -> None:
         """End all periods, because the run is over."""

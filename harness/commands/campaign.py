@@ -221,8 +221,8 @@ _ResumeFlag = Annotated[
     Flag(
         "--resume",
         group=Group.CAMPAIGN,
-        help="Continue an interrupted campaign, without repeating its finished runs. In the plan, only jobs, "
-        "budget, store, shrink and gate may have changed.",
+        help="Continue an interrupted campaign, without repeating its finished runs. A stopped run is checked, and "
+        "then repeated. In the plan, only jobs, budget, store, shrink and gate may have changed.",
     ),
 ]
 _OnFailureFlag = Annotated[
@@ -255,6 +255,8 @@ _DryRunFlag = Annotated[
     ),
 ]
 _SchemaFlag = Annotated[bool, Flag("--schema", group=Group.CAMPAIGN, help="Print the JSON schema of a plan.")]
+_STOP_CHECK_S = 5.0
+"""How long a stopped campaign checks its runs. CI kills it soon, and `--resume` or the gate checks the rest."""
 _GATE_PARAMETERS = hide_from_help(dataclass_parameters(GateOptions))
 
 
@@ -313,7 +315,7 @@ def campaign_command(
         _prune_store(store, loaded_plan, terminal)
         campaign = _create_campaign(store, loaded_plan, shard_spec, terminal)
     with (
-        _archive_if_stopped(campaign, archive, terminal),
+        _report_if_stopped(campaign, gate_runner, loaded_plan.gate, archive, terminal),
         nullcontext() if resume else _remove_if_start_fails(campaign),
     ):
         summary = _run_campaign(campaign, loaded_plan, executor, may_shorten, on_failure, gate_runner, terminal)
@@ -499,12 +501,30 @@ def _remove_if_start_fails(campaign: CampaignDirectory) -> Iterator[None]:
 
 
 @contextmanager
-def _archive_if_stopped(campaign: CampaignDirectory, archive: Path | None, terminal: Terminal) -> Iterator[None]:
-    """If the campaign ends early, as when CI cancels its job, still write the archive of the runs so far."""
+def _report_if_stopped(
+    campaign: CampaignDirectory, gate_runner: GateRunner | None, gate: Gate, archive: Path | None, terminal: Terminal
+) -> Iterator[None]:
+    """If the campaign ends early, as when CI cancels its job, check its stopped runs, and still write its reports."""
+    from splitbrain.harness.campaign.stopped import check_stopped_runs, list_code
+    from splitbrain.harness.report.campaign.files import write_campaign_reports
+
+    def report() -> None:
+        terminal.best_effort("the campaign report", lambda: write_campaign_reports(campaign))
+        if gate_runner is None:
+            save_archive(campaign, archive, terminal)
+        else:
+            gate_runner.report(gate_runner.decide(campaign, gate), archive)
+
     try:
         yield
-    except (KeyboardInterrupt, Interrupted, EnvironmentFailure):
-        save_archive(campaign, archive, terminal)
+    except (KeyboardInterrupt, EnvironmentFailure):
+        terminal.best_effort(
+            "the stopped runs", lambda: check_stopped_runs(campaign, list_code(campaign), _STOP_CHECK_S)
+        )
+        terminal.best_effort("the reports", report)
+        raise
+    except Interrupted:  # the user is in a hurry, or runs are still writing
+        terminal.best_effort("the reports", report)
         raise
 
 

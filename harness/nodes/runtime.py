@@ -75,6 +75,8 @@ class Runtime(ABC):
     has_processes: ClassVar[bool] = True
     """Whether nodes are processes that run the adapter's commands, with logs and files, and not objects in this one."""
     policy: ClassVar[Policy] = Policy()
+    has_stop_reached_nodes = False
+    """Whether the signal that stops the run went to the nodes' processes too, as it does under a service manager."""
 
     @property
     def origin(self) -> Origin | None:

@@ -305,7 +305,8 @@ class Catalogue:
     def refresh(self, progress: Callable[[int], None] = lambda count: None) -> None:
         """Update the catalogue from the directories. `progress` is called with the number of runs read so far.
 
-        New runs are added and deleted ones removed. Of the runs already indexed, only incomplete ones are read again.
+        New runs are added and deleted ones removed. Of the runs already indexed, only those without results are read
+        again, since a later check may have found them invalid.
         """
         runs_read = 0
         folders = sorted(_list_folders(self.store))
@@ -320,7 +321,7 @@ class Catalogue:
             self.remove(self.list_runs_in(folder))
             with self._connection:
                 self._connection.execute("DELETE FROM folders WHERE folder = ?", [folder])
-        unfinished = self.rows(Filter(verdict=[Outcome.INCOMPLETE]))
+        unfinished = self.rows(Filter(verdict=[Outcome.INCOMPLETE, Outcome.INTERRUPTED, Outcome.CRASH]))
         current = [(row, read_run_row(self.store, self.store / row.run)) for row in unfinished]
         self.add(after for before, after in current if after is not None and after != before)
         self.remove([before.run for before, after in current if after is None])

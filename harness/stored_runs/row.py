@@ -25,7 +25,7 @@ class Outcome(StrEnum):
 
     `inconclusive` means that a fault had no proven effect. An `interrupted` run was stopped together with its campaign,
     and is repeated when the campaign is resumed. An `incomplete` run is still running or was killed. Campaigns do not
-    count interrupted or incomplete runs.
+    count interrupted or incomplete runs, but check their files, and such a run is `invalid` if these show a violation.
     """
 
     VALID = "valid"
@@ -87,7 +87,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """
     ended: str = "ended"
     """How the run's process ended: `ended` if it left results, or else `crash`, `out of time`, `out of memory`,
-    `refused` or `interrupted`. It is empty for an incomplete run.
+    `refused` or `interrupted`, even if a violation was found in its files later. It is empty for an incomplete run.
     """
     reason: str
     """Why the run has that outcome."""
@@ -98,7 +98,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     is_fully_checked: bool = False
     """True for an invalid run that would be valid without the listed violations."""
     unchecked: str = ""
-    """Why an invalid run was not fully checked."""
+    """Why an invalid run was not fully checked, or why the history of a run without results has not been checked."""
     began: Timestamp
     """When the run began, in seconds since 1970."""
     seconds: Seconds
@@ -206,6 +206,16 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         if self.may_have_lost_violation is None:
             return legacy_messages.may_have_lost_violation(self.reason)
         return self.may_have_lost_violation
+
+    @property
+    def awaits_check(self) -> bool:
+        """Whether the run has no results, and what it has recorded may have a violation."""
+        return self.verdict in (Outcome.CRASH, Outcome.INTERRUPTED) and bool(self.unchecked)
+
+    @property
+    def completes_job(self) -> bool:
+        """Whether the run is not to be repeated. An interrupted run is repeated even if it is invalid."""
+        return self.verdict in FINISHED_OUTCOMES and self.ended != "interrupted"
 
     @property
     def shortened_to_s(self) -> float | None:

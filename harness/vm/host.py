@@ -81,7 +81,7 @@ class VirtualMachine:
             spellings=test.spellings(),
         )
         if results.verdict is Verdict.INVALID:
-            violation_marker.write(directory.path, violation_marker.CheckState.VIOLATION)
+            violation_marker.mark(directory.path)
         save_results(test, results, events, directory, say)
         return results
 

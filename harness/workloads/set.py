@@ -15,7 +15,7 @@ from random import Random
 
 from splitbrain.checkers import models
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.final_read import READ, check_eventually, check_with_final_read
+from splitbrain.checkers.final_read import READ, check_eventually, check_with_final_read, drop_possible_reads
 from splitbrain.checkers.history import Event, History, Key
 from splitbrain.checkers.history.display import format_values
 from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ
@@ -101,6 +101,12 @@ class Set(ObjectWorkload, Deleting):
         if self.consistency == EVENTUAL:
             return check_eventually(history, models.set_model(), budget)
         return check_with_final_read(history, models.set_model(), READ, budget, ignore_earlier=not self.has_readers)
+
+    def drop_lagging_reads(self, history: History) -> History:
+        """See `HasLaggingReads`. Without readers, only the last read of a set must be complete."""
+        if self.has_readers or self.consistency == EVENTUAL:
+            return history
+        return drop_possible_reads(history, models.set_model(), READ)
 
 
 class SetFull(Set):

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import check
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import Event, History, Key, Process
-from splitbrain.checkers.models.properties import FINAL_WATCH, REDELIVERS, SESSION_SCANS
+from splitbrain.checkers.models.properties import FINAL_WATCH, REDELIVERS, SESSION_SCANS, WATCH_POLLS
 from splitbrain.checkers.properties.rows import list_rows
 from splitbrain.checkers.properties.watch.operations import ScanReply, convert_reply
 from splitbrain.checkers.result import Result, Verdict
@@ -465,6 +465,20 @@ class Watch(Auditable):
         if result.verdict is Verdict.VALID and (gap := self._find_coverage_gap(history)):
             return replace_result(result, verdict=Verdict.UNKNOWN, reason=gap)
         return result
+
+    def drop_lagging_reads(self, history: History) -> History:
+        """See `HasLaggingReads`. Whether a final poll shows a stall depends on the final polls of other processes.
+
+        The polls that follow it go too, since they would seem to skip its events.
+        """
+        ended: set[tuple[Process, Key]] = set()
+        indexes = []
+        for index, op in enumerate(history):
+            if op.f == FINAL_WATCH:
+                ended.add((op.process, op.key))
+            if op.f not in WATCH_POLLS or (op.process, op.key) not in ended:
+                indexes.append(index)
+        return history.part(indexes)
 
     def _find_coverage_gap(self, history: History) -> str:
         """Return why a history without violations is inconclusive, or an empty string."""

@@ -43,6 +43,11 @@ class PlannedRuns(msgspec.Struct, frozen=True):
     began: float | None = None
     shard: tuple[int, int] = (1, 1)
 
+    @property
+    def gaps(self) -> Sequence[str]:
+        """Every reason why the rows are not all that the campaign has to say."""
+        return self.missing if self.finished else [*self.missing, "the campaign has not ended"]
+
 
 class Finding(msgspec.Struct, frozen=True):
     """The result of one check of the gate."""
@@ -143,7 +148,7 @@ def evaluate_gate(
     bound = upper_bound(new_failures, trials, gate.confidence)
     versions = _count_versions(counted)
     findings = [
-        *_check_runs(len(counted), planned),
+        *_check_runs(sum(row.completes_job for row in counted), planned),
         *_check_versions(versions),
         *_check_cells(conclusive, planned.cells if planned else [row.cell for row in counted]),
         _check_failures(failures, len(known), trials),

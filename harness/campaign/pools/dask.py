@@ -10,6 +10,7 @@ Two tasks per worker thread are in flight, so that no worker is idle. More would
 from __future__ import annotations
 
 import logging
+import time
 import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import CancelledError
@@ -18,7 +19,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 import msgspec
-from distributed import Client, Future, as_completed, get_worker
+from distributed import Client, Future, Worker, as_completed, get_worker
 from distributed.client import ClosedClientError, WorkerStartTimeoutError
 
 from splitbrain.harness.agent.deadline import scale_to_load
@@ -32,7 +33,6 @@ from splitbrain.harness.explore.memory import merge_sweeps, read_sweeps
 from splitbrain.harness.explore.sweep import Sweep
 from splitbrain.harness.nemesis.option import is_exploring
 from splitbrain.harness.run.files import violation_marker
-from splitbrain.harness.run.files.violation_marker import CheckState
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import CHECK_STATE, Say, save
 from splitbrain.harness.stored_runs.files import Assignment
@@ -43,8 +43,8 @@ _SCRATCH_PREFIX = "splitbrain-worker-"
 _CONNECT_TIMEOUT_S = 20
 """How long to wait for a scheduler and a worker, which may have been started together with the campaign."""
 _TASKS_PER_THREAD = 2
-_FETCH_TIMEOUT_S = 10
-"""How long a campaign that is stopping waits for the result of a finished task."""
+_TEARDOWN_TIMEOUT_S = 40
+"""How long a campaign that is stopping waits for the runs on its workers."""
 
 
 class RemoteRun(msgspec.Struct, frozen=True):
@@ -88,13 +88,13 @@ def run_all(tasks: Iterable[Task], client: Client, keep_all_files: bool) -> Gene
     """Yield the rows of the tasks as they finish, then close the client. Tasks are taken lazily.
 
     Raises `EnvironmentFailure` if the scheduler is lost; runs in flight then have no row, and are repeated on resume.
-    If it stops early, the other tasks are cancelled, and failures that were not yet fetched are marked in
-    `check.state`. Workers finish the runs that they have started, but those results are not collected.
+    If it stops early, the workers stop their runs, and what these have recorded is collected.
     """
     source = iter(tasks)
     in_flight: dict[str, Task] = {}
     submitted: dict[str, Future] = {}
     futures = as_completed()
+    owner = client.id
 
     def count_free_slots() -> int:
         with _translate_scheduler_errors(client):
@@ -106,7 +106,7 @@ def run_all(tasks: Iterable[Task], client: Client, keep_all_files: bool) -> Gene
             in_flight[key] = task
             sweeps = read_sweeps(task.store) if is_exploring(task.assignment.cell.nemesis) else {}
             code = identify_code(task.assignment.campaign, task.assignment.cell)
-            arguments = (task.assignment, task.limits, keep_all_files, msgspec.msgpack.encode(sweeps), code)
+            arguments = (task.assignment, task.limits, keep_all_files, msgspec.msgpack.encode(sweeps), code, owner)
             with _translate_scheduler_errors(client):
                 submitted[key] = client.submit(run_remotely, *arguments, key=key, retries=0)
                 futures.add(submitted[key])
@@ -119,12 +119,20 @@ def run_all(tasks: Iterable[Task], client: Client, keep_all_files: bool) -> Gene
             submit()
     finally:
         with suppress(*_SCHEDULER_ERRORS):
-            for done in [future for future in submitted.values() if future.status == "finished"]:
-                packed = done.result(scale_to_load(_FETCH_TIMEOUT_S))
-                _record_violation(in_flight[done.key], unpack_run(packed).row)
+            client.run(_stop_runs, owner, on_error="ignore", callback_timeout=scale_to_load(_CONNECT_TIMEOUT_S))
+        _collect_stopped_runs([(in_flight[key], future) for key, future in submitted.items()], client)
         with suppress(*_SCHEDULER_ERRORS):
             client.cancel(list(futures.futures))
         client.close()
+
+
+def _collect_stopped_runs(runs: Iterable[tuple[Task, Future]], client: Client) -> None:
+    """Save the files of the runs that end in time. The others never reach the store, and are repeated on resume."""
+    deadline_s = time.monotonic() + scale_to_load(_TEARDOWN_TIMEOUT_S)
+    for task, future in runs:
+        with suppress(*_SCHEDULER_ERRORS, EnvironmentFailure, UsageError):
+            future.exception(max(deadline_s - time.monotonic(), 0.1))
+            _fetch_run(task, future, client)
 
 
 _SCHEDULER_ERRORS = (OSError, CancelledError, ClosedClientError)
@@ -140,7 +148,9 @@ def _translate_scheduler_errors(client: Client) -> Iterator[None]:
         raise EnvironmentFailure(f"the scheduler at {client.scheduler.address} is gone") from None
 
 
-def run_remotely(assignment: Assignment, limits: RunLimits, keep_all: bool, sweeps: bytes, code: set[Any]) -> bytes:
+def run_remotely(
+    assignment: Assignment, limits: RunLimits, keep_all: bool, sweeps: bytes, code: set[Any], owner: str = ""
+) -> bytes:
     """Execute a run on a worker, and return it packed. Also removes scratch directories that dead workers left."""
     if names := sorted({name for name, _ in code - identify_code(assignment.campaign, assignment.cell)}):
         raise UsageError(f"its copy of {', '.join(names)} is missing or differs from the campaign's")
@@ -148,18 +158,22 @@ def run_remotely(assignment: Assignment, limits: RunLimits, keep_all: bool, swee
     scratch = ScratchDirectory(_SCRATCH_PREFIX)
     try:
         merge_sweeps(scratch.path, msgspec.msgpack.decode(sweeps, type=dict[str, Sweep]))
-        return pack_run(_run_in_store(scratch.path, assignment, limits, keep_all))
+        return pack_run(_run_in_store(scratch.path, assignment, limits, keep_all, owner))
     finally:
         with suppress(OSError):  # the result must not be lost over it; the next run tries again
             scratch.remove()
 
 
-def _run_in_store(store: Path, assignment: Assignment, limits: RunLimits, keep_all_files: bool) -> RemoteRun:
+def _run_in_store(
+    store: Path, assignment: Assignment, limits: RunLimits, keep_all_files: bool, owner: str
+) -> RemoteRun:
     """Execute the run in a worker's scratch store, and return its row and the files to send back."""
     run = store / assignment.campaign / assignment.job
     run.mkdir(parents=True)
     save(run / "job.json", assignment)
-    row = run_task(Task(store=store, run=run, assignment=assignment, limits=limits), _get_worker_processes())
+    row = run_task(
+        Task(store=store, run=run, assignment=assignment, limits=limits), _get_processes(get_worker(), owner)
+    )
     returns_all_files = keep_all_files or row.verdict is not Outcome.VALID or row.may_have_damage
     paths = [path for path in run.rglob("*") if path.is_file() and not path.is_symlink()]
     files = {
@@ -210,7 +224,7 @@ def _fetch_run(task: Task, future: Future, client: Client) -> Row:
 def _record_violation(task: Task, row: Row) -> None:
     """Mark a failed run in `check.state`, so that it is not repeated on resume even if its files cannot be saved."""
     if row.verdict is Outcome.INVALID or row.may_hide_failure:
-        violation_marker.write(task.run, CheckState.VIOLATION)
+        violation_marker.mark(task.run)
 
 
 def _write_returned_file(run: Path, name: str, content: bytes) -> None:
@@ -222,10 +236,15 @@ def _write_returned_file(run: Path, name: str, content: bytes) -> None:
     (run / path).write_bytes(content)
 
 
-def _get_worker_processes() -> ChildProcesses:
-    """Return the processes of this worker, shared by all of its threads."""
-    children: ChildProcesses = get_worker().__dict__.setdefault("splitbrain_children", ChildProcesses())
-    return children
+def _get_processes(worker: Worker, owner: str) -> ChildProcesses:
+    """Return the processes that a worker has for one client, shared by all of its threads."""
+    by_owner: dict[str, ChildProcesses] = worker.__dict__.setdefault("splitbrain_children", {})
+    return by_owner.setdefault(owner, ChildProcesses())
+
+
+def _stop_runs(owner: str, dask_worker: Worker) -> None:
+    """Stop a client's runs on a worker, and let it start no more. Dask passes `dask_worker` by its name."""
+    _get_processes(dask_worker, owner).stop()
 
 
 def _get_version() -> str:

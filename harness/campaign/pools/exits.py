@@ -1,8 +1,7 @@
 """Save the row of a campaign's run whose process has exited or was killed, without losing a violation.
 
-A resumed campaign does not repeat a run that may have found a violation, because the repeat might pass. The gate does
-not pass until the user deletes the directory of that run. A violation can still go unnoticed if the file system becomes
-read-only, or if a dask worker dies before it has returned the result.
+The history of a run without results is checked later (`campaign.stopped`). A run that has marked a violation which its
+files do not show is not repeated, because the repeat might pass, and the gate does not pass until the user deletes it.
 """
 
 from __future__ import annotations
@@ -14,8 +13,7 @@ import msgspec
 
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.files import violation_marker
-from splitbrain.harness.run.files.violation_marker import CheckState
-from splitbrain.harness.store import RESULTS, save, sync
+from splitbrain.harness.store import CHECKPOINT, HISTORY, RESULTS, save, sync
 from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome, Row
 from splitbrain.harness.stored_runs.secrets import read_secrets
@@ -25,10 +23,7 @@ from splitbrain.harness.stored_runs.verification import build_row, build_row_fro
 RESULTS_LOST = "it exited as invalid, but left no results; is the disk full?"
 _RESULTS_UNREADABLE = "its results cannot be read"
 _ROW_LOST = "it is invalid, but its row was not saved"
-_KILLED_IN_CHECK = (
-    "it was killed while its history was being checked; "
-    "if the history has no violation, delete the run and resume the campaign"
-)
+_NOT_CHECKED = "the campaign has not come to it"
 
 
 class LostViolationError(EnvironmentFailure):
@@ -55,8 +50,8 @@ class ProcessExit(msgspec.Struct, frozen=True):
 def record_exit(store: Path, run: Path, assignment: Assignment, process_exit: ProcessExit) -> Row:
     """Build, save and return the row of a run whose process has just ended. Saving the row makes the outcome final.
 
-    A run that has no results but may have found a violation is recorded as a crash however it ended, so that a resumed
-    campaign never repeats it.
+    A run that has no results but has marked a violation is recorded as a crash however it ended, so that a resumed
+    campaign never repeats it. Any run without results then awaits the check of what it has recorded.
     """
     facts = read_facts(run) if process_exit.ended == "ended" else None
     if facts is not None:
@@ -70,7 +65,9 @@ def record_exit(store: Path, run: Path, assignment: Assignment, process_exit: Pr
         reason = f"{process_exit.ended}: {read_secrets(run).hide(process_exit.last_line)}"
         row = build_row(store, run, assignment, outcome, process_exit.ended, reason, process_exit.seconds)
         row = msgspec.structs.replace(row, may_have_lost_violation=process_exit.may_have_lost_violation)
-    _save_row(run, row)
+    if has_evidence(run):
+        row = msgspec.structs.replace(row, unchecked=_NOT_CHECKED)
+    save_row(run, row)
     return row
 
 
@@ -83,24 +80,25 @@ def recover_killed_run(store: Path, run: Path, assignment: Assignment) -> Row:
     if facts is None:
         return record_exit(store, run, assignment, ProcessExit("interrupted", 0.0, "its campaign was killed"))
     row = build_row_from_results(store, run, assignment, facts, read_mtime(run / RESULTS) - assignment.began)
-    _save_row(run, row)
+    save_row(run, row)
     return row
 
 
 def _explain_possible_violation(run: Path) -> str | None:
     """Return why a run without readable results may have found a violation; None if it cannot have."""
-    state = violation_marker.read(run)
-    if state is CheckState.VIOLATION:
+    if violation_marker.is_set(run):
         return RESULTS_LOST
-    if os.path.lexists(run / RESULTS):
-        return _RESULTS_UNREADABLE
-    if state is CheckState.CHECKING:
-        return _KILLED_IN_CHECK
-    return None
+    return _RESULTS_UNREADABLE if os.path.lexists(run / RESULTS) else None
 
 
-def _save_row(run: Path, row: Row) -> None:
-    """Save the row durably, and remove `check.state` unless it shows a possible violation.
+def has_evidence(run: Path) -> bool:
+    """Return whether the run has no results, but has recorded something that may show a violation."""
+    has_history = (run / HISTORY).is_file() and (run / HISTORY).stat().st_size > 0
+    return (has_history or os.path.lexists(run / CHECKPOINT)) and not os.path.lexists(run / RESULTS)
+
+
+def save_row(run: Path, row: Row) -> None:
+    """Save the row durably, and remove `check.state` unless it shows a violation.
 
     Raises `EnvironmentFailure` if saving fails. The error is a `LostViolationError` if the run may have found a
     violation, because the exception is all that a campaign learns of such a run on a remote worker.

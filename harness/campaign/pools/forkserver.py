@@ -47,12 +47,12 @@ def main() -> None:
     for name in PRELOADED_MODULES:
         import_module(name)
     gc.freeze()  # otherwise garbage collection in a child would write to every object and defeat copy-on-write
-    if serve_fork_requests():
-        runpy.run_module("splitbrain", run_name="__main__")
+    if module := serve_fork_requests():
+        runpy.run_module(module, run_name="__main__")
 
 
-def serve_fork_requests() -> bool:
-    """Fork a child for each request. Returns True in each child, and False in the server once the socket is closed.
+def serve_fork_requests() -> str | None:
+    """Fork a child for each request. Return the module to run in each child, and None once the socket is closed.
 
     The server replies with the child's process id and, after a second line, with its exit code.
     """
@@ -60,15 +60,16 @@ def serve_fork_requests() -> bool:
     while request := sys.stdin.buffer.readline():
         pid = os.fork()
         if pid == 0:
-            _set_up_child(server_pid, **json.loads(request))
-            return True
+            fields = json.loads(request)
+            _set_up_child(server_pid, fields["words"], fields["memory_bytes"], fields["output"])
+            return str(fields["module"])
         with suppress(PermissionError):  # the child has already called setpgid and exec
             os.setpgid(pid, pid)  # ensures that the group exists before the reply is sent
         _send_reply(pid)
         if not sys.stdin.buffer.readline():
             break
         _send_reply(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
-    return False
+    return None
 
 
 def terminate_with_parent(parent: int) -> None:

@@ -55,6 +55,14 @@ _INTERRUPTED_EXIT_CODES = (INTERRUPTED, -signal.SIGTERM, -signal.SIGINT, -signal
 _TAIL_BYTES = 64 << 10
 
 
+class ForkServerError(ChildProcessError):
+    """The error for a fork server that has exited, with its exit `code`."""
+
+    def __init__(self, code: int) -> None:
+        super().__init__(f"the process that starts runs has ended with exit code {code}")
+        self.code = code
+
+
 class ForkServer:
     """A handle to a fork server, which serves one run at a time. Its standard error goes to `errors`."""
 
@@ -74,7 +82,7 @@ class ForkServer:
             self._requests.write(request.encode() + b"\n")
             if answer := self._requests.readline():
                 return int(answer)
-        raise ChildProcessError(f"the process that starts runs has ended with exit code {self._process.wait()}")
+        raise ForkServerError(self._process.wait())
 
     def is_alive(self) -> bool:
         return self._process.poll() is None
@@ -89,10 +97,10 @@ class ForkServer:
 class RunProcess:
     """The process of a run, which leads a process group. Its process id cannot be reused until it is reaped."""
 
-    def __init__(self, server: ForkServer, arguments: Sequence[str], memory_mb: int, output: Path) -> None:
-        """Start `splitbrain` with these arguments. Raises `OSError` if the fork server has exited."""
+    def __init__(self, server: ForkServer, arguments: Sequence[str], memory_mb: int, output: Path, module: str) -> None:
+        """Start the module with these arguments. Raises `OSError` if the fork server has exited."""
         self.server = server
-        request = {"words": arguments, "memory_bytes": memory_mb << 20, "output": str(output)}
+        request = {"module": module, "words": arguments, "memory_bytes": memory_mb << 20, "output": str(output)}
         self.pid = server.send_request(json.dumps(request))
 
     def wait_for_exit(self, seconds: float) -> bool:
@@ -129,8 +137,10 @@ class ChildProcesses:
         self._idle_servers: list[ForkServer] = []
         self.stopping = False
 
-    def start(self, arguments: Sequence[str], memory_mb: int, output: Path) -> RunProcess | None:
-        """Start `splitbrain` with these arguments, from an idle or new fork server, with its stderr in `output`.
+    def start(
+        self, arguments: Sequence[str], memory_mb: int, output: Path, module: str = "splitbrain"
+    ) -> RunProcess | None:
+        """Start the module with these arguments, from an idle or new fork server, with its stderr in `output`.
 
         Return None if `stop` has been called. Raises `OSError`.
         """
@@ -139,7 +149,7 @@ class ChildProcesses:
                 return None
             server = self._take_idle_server() or ForkServer(errors)
         try:
-            process = RunProcess(server, arguments, memory_mb, output)  # a new server takes a second to reply
+            process = RunProcess(server, arguments, memory_mb, output, module)  # a new server takes a second to reply
         except BaseException:
             server.close()
             raise
@@ -248,7 +258,8 @@ def run_task(task: Task, children: ChildProcesses) -> Row:
         violation_marker.reserve(task.run)  # on a remote worker, the directory does not have it yet
         process_exit = run_process(arguments, task.run, task.store, task.limits, children)
     except OSError as error:  # the process could not be started
-        process_exit = ProcessExit("crash", 0.0, str(error))
+        is_stop = isinstance(error, ForkServerError) and error.code in _INTERRUPTED_EXIT_CODES
+        process_exit = ProcessExit("interrupted" if is_stop or children.stopping else "crash", 0.0, str(error))
     return record_exit(task.store, task.run, assignment, process_exit)
 
 
@@ -271,8 +282,7 @@ def run_process(
         terminate_process(process)
         code = children.reap(process)
     seconds = time.monotonic() - began
-    tail = _read_tail(run / OUTPUT)
-    last_line = (tail.strip().splitlines() or [""])[-1]
+    last_line = read_last_line(run / OUTPUT)
     # Results are written last and atomically, so they decide whether the run completed. The exit code does not: the
     # process may fail after writing them, and Python itself exits with 1 if it cannot start.
     if (run / RESULTS).exists():
@@ -284,7 +294,7 @@ def run_process(
         return ProcessExit("interrupted", seconds, last_line)
     if not in_time:
         return ProcessExit("out of time", seconds, f"stopped after {limits.wall_s:g} s")
-    return ProcessExit(_classify_exit(code, tail), seconds, last_line)
+    return ProcessExit(_classify_exit(code, _read_tail(run / OUTPUT)), seconds, last_line)
 
 
 def _await_teardown(pending: set[Future[Row]], children: ChildProcesses) -> None:
@@ -333,6 +343,10 @@ def _classify_exit(code: int, tail: str) -> str:
         return OUT_OF_MEMORY
     # A service manager such as systemd signals the campaign and its runs at the same time.
     return "interrupted" if code in _INTERRUPTED_EXIT_CODES else "crash"
+
+
+def read_last_line(path: Path) -> str:
+    return (_read_tail(path).strip().splitlines() or [""])[-1]
 
 
 def _read_tail(path: Path) -> str:

@@ -41,6 +41,7 @@ _HEADER_PATTERNS = {
     "gate.md": rb"# .*: gate (?:not )?passed \(",
     "gate.json": rb'\{\n  "campaign": ".*",\n  "verdict": ',
     "junit.xml": rb'<\?xml .*\n<testsuites name=(".*")>\n  <testsuite name=\1 tests=',
+    store.CHECKPOINT: rb'\{\n  "results": \{\n    "verdict": ',
     store.INTERRUPTED: rb"\Z",
     ".png": rb"(?s)\x89PNG.*tEXtSoftware\x00" + store.IMAGE_CREATOR.encode(),
     ".svg": rb"(?s)<\?xml .*<dc:title>" + store.IMAGE_CREATOR.encode() + rb"</dc:title>",
@@ -88,7 +89,7 @@ def _list_candidate_names(run: Path, present: Collection[str]) -> list[str]:
     """Return the names of the files that splitbrain may have written for this kind of run with this outcome."""
     names = [store.PAGE, "report.png", "report.svg", store.INTERRUPTED]
     if store.DEFINITION in present:  # written before the following files, and deleted after them
-        names += [store.HISTORY, store.SECRET_PLACES]
+        names += [store.HISTORY, store.SECRET_PLACES, store.CHECKPOINT]
         test = read_test(run)
         if not (is_simulated := test.environment == "sim"):
             names.append(store.STATUS_LOG)

@@ -9,9 +9,11 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar, TypeVar
 
@@ -45,6 +47,7 @@ _SHARED_MEMORY = "/dev/shm"
 """Nodes with libfaketime get their own, because it leaves files there when a process is killed."""
 _SHARED_MEGABYTES = 64
 _MOUNT_TIMEOUT_S = 10.0
+_EXIT_TIMEOUT_S = 1.0
 _NAMESPACE_TIMEOUT_S = 30.0
 
 _PROBES = ("capabilities", "layer_obstacles")
@@ -205,7 +208,12 @@ class LocalEnvironment(AgentEnvironment):
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
         log = Path(self._machines[node].directory, "agent.log")
-        return await asyncio.to_thread(PipeChannel, [*self._command_prefix(node), *command], log)
+        return await asyncio.to_thread(PipeChannel, [*self._command_prefix(node), *command], log, self._join_stop)
+
+    def _join_stop(self) -> None:
+        """Stop the run, because an agent got SIGTERM. Whoever stops all processes may come to this one last."""
+        self.has_stop_reached_nodes = True
+        os.kill(os.getpid(), signal.SIGTERM)
 
     def _command_prefix(self, node: Node) -> list[str]:
         """Return the words that run a command in the node's namespaces."""
@@ -324,8 +332,9 @@ async def _change_mounts(node: Node, work: Callable[[], T]) -> T:
 class PipeChannel:
     """The stdin and stdout of an agent that is a child of this process; see `rpc.Channel`."""
 
-    def __init__(self, command: list[str], log: Path) -> None:
-        """Start the agent with `command`, appending its stderr to `log`."""
+    def __init__(self, command: list[str], log: Path, on_sigterm: Callable[[], None] = lambda: None) -> None:
+        """Start the agent with `command`, appending its stderr to `log`. `on_sigterm` is called if SIGTERM ends it."""
+        self._on_sigterm = on_sigterm
         with log.open("ab") as errors:
             # In its own session, because Ctrl-C in a terminal is for the harness, which needs the agent to clean up.
             self._process = subprocess.Popen(
@@ -343,7 +352,12 @@ class PipeChannel:
             raise BrokenPipeError(str(error)) from error
 
     def receive(self) -> bytes:
-        return os.read(self._output, 1 << 16)
+        data = os.read(self._output, 1 << 16)
+        if not data:
+            with suppress(subprocess.TimeoutExpired):
+                if self._process.wait(_EXIT_TIMEOUT_S) == -signal.SIGTERM:
+                    self._on_sigterm()
+        return data
 
     def close(self) -> None:
         self._process.kill()

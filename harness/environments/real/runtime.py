@@ -65,7 +65,7 @@ class AsyncioRuntime(Runtime):
     async def _supervise(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run `main` and return its result. A signal, or an unhandled exception in a task, cancels it.
 
-        After a cancellation, raise the task's exception or KeyboardInterrupt; `Interrupted` if the teardown outlasts
+        After a cancellation, raise KeyboardInterrupt or the task's exception; `Interrupted` if the teardown outlasts
         the grace period after a second Ctrl-C. The remaining tasks are cancelled once `main` has ended.
         """
         loop = asyncio.get_running_loop()
@@ -89,17 +89,17 @@ class AsyncioRuntime(Runtime):
             await asyncio.wait([task, grace_task], return_when=asyncio.FIRST_COMPLETED)
             if not task.done():
                 raise Interrupted(f"the teardown was cut short: {await self._describe_leftovers()}")
-            result = await task
-            if interrupted:  # during the teardown
-                raise KeyboardInterrupt(interrupted[0].name)
-            return result
+            if interrupted and not task.cancelled():
+                # The signal came during the teardown, or has made that fail, since it has also ended a node's agent.
+                raise KeyboardInterrupt(interrupted[0].name) from task.exception()
+            return await task
         except asyncio.CancelledError:
             self._cancel_main()
             await asyncio.wait([task])
-            if self._task_error is not None:
-                raise self._task_error from None
             if interrupted:
                 raise KeyboardInterrupt(interrupted[0].name) from None
+            if self._task_error is not None:
+                raise self._task_error from None
             raise
         finally:
             for number, handler in previous_handlers.items():

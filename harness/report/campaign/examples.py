@@ -12,6 +12,7 @@ from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.shrink import render_shrunk_run
 from splitbrain.harness.report.text import timeline_lines
 from splitbrain.harness.shrink.summary import SHRUNK
+from splitbrain.harness.store import INTERRUPTED
 from splitbrain.harness.stored_runs.run import read_results
 
 MAX_EXAMPLES = 5
@@ -35,7 +36,10 @@ def _explain_run(run: Path, signature: Signature | None) -> list[str]:
     """Return the details and the timeline of a failure, from its shrunk run if there is one."""
     if shrunk := render_shrunk_run(run, signature):
         return [*_read_check_details(run / SHRUNK, signature), *shrunk]
-    return [*_read_check_details(run, signature), *timeline_lines(run, signature)]
+    results = read_results(run)
+    # A timeline quotes logs, whose secrets a killed run could not note.
+    was_killed = results is not None and results.stopped and not (run / INTERRUPTED).exists()
+    return [*_read_check_details(run, signature), *([] if was_killed else timeline_lines(run, signature))]
 
 
 def _read_check_details(run: Path, signature: Signature | None) -> list[str]:

@@ -1,4 +1,4 @@
-"""Write the reports of a finished campaign, and render its Markdown report, with a comparison to earlier campaigns."""
+"""Write the reports of a campaign, and render its Markdown report, with a comparison to earlier campaigns."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ from splitbrain.harness.stored_runs.row import Row, count_outcomes
 
 
 def write_campaign_reports(campaign: CampaignDirectory) -> None:
-    """Write `report.md` and `report.html` for a finished campaign, from its rows and those of earlier campaigns."""
+    """Write `report.md` and `report.html` for a campaign, from its rows and those of earlier campaigns."""
     history = _load_history(campaign)
     rows = history.completeness.rows
-    missing = history.completeness.planned.missing
+    missing = history.completeness.planned.gaps
     text = render_campaign_report(campaign.name, rows, history.previous_rows, history.all_rows, missing, campaign.store)
     for path, content in ((campaign.report, text), (campaign.page, render_campaign_page(history))):
         try:

@@ -75,7 +75,7 @@ def render_campaign_page(history: CampaignHistory, link: Link | None = None, is_
     completeness = history.completeness
     plan = completeness.definition.load_plan()
     decision = evaluate_gate(completeness.rows, plan.gate, planned=completeness.planned)
-    summary = summarise(history.campaign, completeness.planned.runs, completeness.rows, completeness.planned.missing)
+    summary = summarise(history.campaign, completeness.planned.runs, completeness.rows, completeness.planned.gaps)
     coverage_tables = map(render_table_section, build_coverage_tables(summary.coverage))
     return render_document(
         title=f"{history.campaign.name}: {summary.verdict}",
@@ -113,7 +113,7 @@ def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: 
     comparison = compare_campaigns([row for row in history.all_rows if row.began < began], rows)
     for title, failures in (("New failures", comparison.new), ("Known failures", comparison.known)):
         yield render_section(title, *(_render_failure(one, history, url_for) for one in list_failures(failures)))
-    yield render_section("Missing", _render_list(history.completeness.planned.missing))
+    yield render_section("Missing", _render_list(history.completeness.planned.gaps))
     yield from (_render_warnings(table, url_for) for table in build_warning_tables(decision.warnings))
     yield render_section("All runs", _render_matrix(history.completeness.definition.cells, rows, url_for))
     yield _render_changes(history, url_for)

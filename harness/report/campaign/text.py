@@ -47,7 +47,7 @@ def format_verdict_line(summary: Summary) -> str:
 def explain_verdict(summary: Summary) -> str:
     """Return the reason for the campaign's verdict, and the number of planned runs that it did not execute."""
     finished = len(summary.runs)
-    skipped = summary.planned - finished
+    skipped = summary.planned - sum(run.ended != "interrupted" for run in summary.runs)
     suffix = f"; {skipped} of {summary.planned} planned runs were not made" if skipped > 0 else ""
     if not finished and not summary.missing:
         return f"no run was made{suffix}"

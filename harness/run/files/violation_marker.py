@@ -1,74 +1,52 @@
-"""Record the progress of a campaign run's check, so that a violation is not lost if the results cannot be saved.
+"""A marker that a campaign's run has found a violation, for the case that the run cannot save its results.
 
-The campaign creates a small file before the run starts, and the run overwrites it in place. Unlike saving the results,
-that needs no free block, no free inode and no writable directory. A run without results is repeated, or tolerated as a
-crash, only if this file shows that it cannot have found a violation.
+The history of such a run is checked again (`campaign.stopped`), but other failures, such as a cluster that did not
+recover, are in none of its files. The marker's file is created before the run and overwritten in place, which succeeds
+even on a full disk.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from enum import Enum
+from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.store import CHECK_STATE, replace_file
 
-
-class CheckState(Enum):
-    """The content of the file. All values have the same length, so that the file never grows."""
-
-    NO_VIOLATION = b"none yet \n"
-    CHECKING = b"checking \n"
-    VIOLATION = b"violation\n"
+_NO_VIOLATION = b"none yet \n"
+_VIOLATION = b"violation\n"
+"""Both contents have the same length, so that the file never grows."""
 
 
 def reserve(run: Path) -> None:
     """Create the file, unless it exists. Raises `OSError`."""
     if not (run / CHECK_STATE).exists():
-        replace_file(run / CHECK_STATE, CheckState.NO_VIOLATION.value)
+        replace_file(run / CHECK_STATE, _NO_VIOLATION)
 
 
 def release(run: Path) -> None:
-    """Remove the file of a run whose row is saved. If the run may have found a violation, the file stays."""
-    if read(run) is CheckState.NO_VIOLATION:
+    """Remove the file of a run whose row is saved. If the run has found a violation, the file stays."""
+    if not is_set(run):
         with suppress(OSError):
             (run / CHECK_STATE).unlink(missing_ok=True)
 
 
-def read(run: Path) -> CheckState:
-    """Return the state. A file that is absent or damaged was never overwritten, since each overwrite is synced."""
+def is_set(run: Path) -> bool:
+    """Return whether the run has found a violation. An absent or damaged file was never set, since that is synced."""
     try:
-        return CheckState(untrusted.read(run / CHECK_STATE))
-    except (BadRecord, ValueError):
-        return CheckState.NO_VIOLATION
+        return untrusted.read(run / CHECK_STATE) == _VIOLATION
+    except BadRecord:
+        return False
 
 
-def write(run: Path, state: CheckState) -> None:
-    """Overwrite the state, if the run has one. A failure must not keep the run from reporting its verdict."""
+def mark(run: Path) -> None:
+    """Set the marker, if the run has one. A failure must not keep the run from reporting its verdict."""
     with suppress(OSError):
         descriptor = os.open(run / CHECK_STATE, os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
-            os.write(descriptor, state.value)
+            os.write(descriptor, _VIOLATION)
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
-
-
-@contextmanager
-def checking(run: Path, is_deterministic: bool) -> Iterator[Callable[[], None]]:
-    """A context manager around the check of a run. Yields the function to call as soon as a violation is found.
-
-    A process that is killed during the check may have found a violation without recording it. That does not matter if
-    the run `is_deterministic`, because repeating it finds the same violation.
-    """
-    if not is_deterministic:
-        write(run, CheckState.CHECKING)
-    try:
-        yield lambda: write(run, CheckState.VIOLATION)
-    finally:
-        if read(run) is CheckState.CHECKING:
-            write(run, CheckState.NO_VIOLATION)

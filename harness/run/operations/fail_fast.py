@@ -122,7 +122,7 @@ class ViolationWatch:
         limit_s = self._environment.policy.prefix_budget.seconds or self._test.check_limit_s
         hasty = replace(self._test, check_limit_s=limit_s)
         excuses = copy_for_early_check(self._test, self._cluster.ledger.excuses)
-        check = check_history(hasty, events, self._fault_times, lambda: None, excuses=excuses)
+        check = check_history(hasty, events, self._fault_times, excuses=excuses)
         return has_wanted(self._wanted, {"linearizable": check})
 
     def _is_invalid(self, events: Sequence[Event]) -> bool:

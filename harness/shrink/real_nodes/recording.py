@@ -77,7 +77,7 @@ def _find_violations(test: Test, events: Sequence[Event], began_ns: int, target:
     fault_times = [event.time for event in events if event.process == NEMESIS]
     quick_test = replace(test, check_limit_s=_CHECK_LIMIT_S)
     for key_events in islice(by_key.values(), _MAX_KEYS):
-        check = check_history(quick_test, key_events, fault_times, lambda: None)
+        check = check_history(quick_test, key_events, fault_times)
         for violation in (check.violation, *(other.violation for other in check.others)):
             if isinstance(violation, Counterexample | IsolationAnomaly) and violation.rule == target.signature.rule:
                 times = [(op.call_time, op.return_time or op.call_time) for op in violation.window if op.call_time]

@@ -9,7 +9,6 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -23,7 +22,6 @@ from splitbrain.harness.campaign.runner import write_summary
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.files import violation_marker
-from splitbrain.harness.run.files.violation_marker import CheckState
 from splitbrain.harness.stored_runs.catalogue import open_catalogue
 from splitbrain.harness.stored_runs.files import load_assignment, load_row
 from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
@@ -36,7 +34,7 @@ seeds = { count = 2 }
 gate = { max_unknown = 1.0 }
 """
 WORKLOAD = '''
-import os, signal
+import os
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -56,8 +54,6 @@ class Rare(ObjectWorkload):
             return check(history, "unordered-queue", budget=budget)
         mishap, _, free_bytes = Path("bug").read_text().partition(" ")
         Path("bug").unlink()
-        if mishap == "killed":
-            os.kill(os.getpid(), signal.SIGKILL)
         if mishap == "blocks":
             disk = os.statvfs("store")
             Path("store/ballast").write_bytes(bytes(disk.f_bavail * disk.f_bsize - int(free_bytes)))
@@ -112,22 +108,12 @@ def test_a_violation_that_is_found_on_a_full_disk_fails_the_resumed_campaign(nig
     assert not list(tmp_path.glob("store/*/000-1.2")), "the run was not repeated"
 
 
-@pytest.mark.slow
-def test_a_run_that_is_killed_during_its_check_is_no_tolerated_crash(night, tmp_path):
-    (tmp_path / "bug").write_text("killed")
-    code, out, _ = night("--gate")
-    assert code == 2
-    assert "killed while its history was being checked" in out
-    assert night("--resume", "--gate")[0] == 2
-    shutil.rmtree(the_campaign(tmp_path / "store") / "000-1")
-    assert night("--resume", "--gate")[0] == 0, "as the message advises"
-
-
 @pytest.mark.integration
 @pytest.mark.parametrize("left", ["check.state", "empty results.json"])
 def test_a_violation_without_results_is_not_repeated(splitbrain, campaign_of, left):
     run = campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}") / f"000-{SEEN_BROKEN}"
     forget_ending(run)
+    (run / "history.jsonl").write_text("")  # the failure is in no file, like that of a cluster that did not recover
     if left != "check.state":  # as an earlier version and a power cut left it
         (run / "check.state").unlink()
         (run / "results.json").touch()
@@ -146,16 +132,7 @@ def test_the_violation_is_recorded_before_the_results_are_saved(splitbrain, tmp_
     violation_marker.reserve(run)
     monkeypatch.setattr(runner, "save_results", interrupted)
     assert splitbrain("run", *BROKEN, "--seed", SEEN_BROKEN, "--directory", run)[0] == 130
-    assert violation_marker.read(run) is CheckState.VIOLATION
-
-
-@pytest.mark.parametrize("is_deterministic", [True, False])
-def test_a_check_that_is_interrupted_before_any_violation_may_be_repeated(tmp_path, is_deterministic):
-    violation_marker.reserve(tmp_path)
-    with suppress(KeyboardInterrupt), violation_marker.checking(tmp_path, is_deterministic):
-        assert (violation_marker.read(tmp_path) is CheckState.CHECKING) != is_deterministic
-        raise KeyboardInterrupt
-    assert violation_marker.read(tmp_path) is CheckState.NO_VIOLATION
+    assert violation_marker.is_set(run)
 
 
 @pytest.mark.integration

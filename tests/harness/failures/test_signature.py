@@ -152,7 +152,7 @@ def custom_check(reason, result):
         Event(type="invoke", process=0, f="read", time=0),
         Event(type="ok", process=0, f="read", value=result, time=1),
     ]
-    return check_history(test, events, [int(test.time_limit_s * 1e9)], lambda: None)
+    return check_history(test, events, [int(test.time_limit_s * 1e9)])
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,169 @@
+"""Judge a run that was stopped, killed or timed out, from its history, its logs and its checkpoint.
+
+Such a run is never valid. It is invalid only for a violation that no later operation could undo: an operation without
+a completion is indeterminate, and a read that may still catch up proves nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.checkers.budget import Budget, Meter
+from splitbrain.checkers.history import Event, History
+from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.harness.checks.doubts import apply_doubts
+from splitbrain.harness.checks.history import build_history, describe_result, require_result
+from splitbrain.harness.checks.judge import count_operations
+from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
+from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
+from splitbrain.harness.checks.results import Results
+from splitbrain.harness.cluster.ledger import HISTORY_CHECK, LOGS, RECOVERY, Excuse
+from splitbrain.harness.definition.builder import format_command
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.nemesis.impact import fault_rows
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.workloads.base import HasLaggingReads, Workload
+
+NEVER_S = 1e9
+"""The end of an excuse that has not ended."""
+
+_STOPPED = "the run was stopped before its end"
+
+
+class UndecidedError(Exception):
+    """The error for a stopped run that may have a violation, although none can be confirmed."""
+
+
+class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
+    """What the check of a stopped run needs, apart from its history and its logs. A run with results has none."""
+
+    results: Results
+    """The results as far as they are known, with the excuses and any crash of a node."""
+    versions: str | None
+    """The kind of versions that the system returns."""
+    isolation: str | None
+    """The isolation level that the system promises, if the workload has transactions."""
+    fatal_log_patterns: Sequence[str] = ()
+    """The adapter's patterns of fatal lines."""
+    logs: Sequence[str] = ()
+    """The names of each node's logs."""
+    log_sizes: Mapping[str, int | None] | None = None
+    """The size of each log before the stop. None if the run was killed, so that all of each log counts."""
+
+
+def begin_checkpoint(test: Test, system: System | None, run: Path) -> Checkpoint:
+    """Return the checkpoint of a run that has not begun. Imports the test's code. Logs need a `system`."""
+    workload = test.new_workload()
+    results = Results(
+        verdict=Verdict.UNKNOWN,
+        reason=_STOPPED,
+        checks={},
+        operations={},
+        faults=(),
+        skipped={},
+        leader_changes=None,
+        seed=test.seed,
+        version=test.version,
+        command=format_command(test, str(run)),
+        tested=test.tested,
+        spellings=test.spellings(),
+        settings={name: str(value) for name, value in test.settings().items()} or msgspec.UNSET,
+    )
+    checkpoint = Checkpoint(results=results, versions=workload.versions, isolation=workload.isolation)
+    if system is None:
+        return checkpoint
+    return replace(checkpoint, fatal_log_patterns=[*system.fatal_log_patterns], logs=[*system.logs])
+
+
+def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event], run: Path) -> Results | None:
+    """Return the results of the run if it is invalid, or None if it shows no violation.
+
+    Raises `UndecidedError`, or whatever the workload's check raises. Imports the test's workload, but not its system.
+    """
+    known = checkpoint.results
+    checks = dict(known.checks)
+    if checkpoint.fatal_log_patterns:
+        checks[LOGS] = _check_logs(test, checkpoint, run)
+    workload = test.configure_workload(checkpoint.versions, checkpoint.isolation)
+    try:
+        excuses = known.excuses if known.lists_wrong_clocks else None
+        checks = {HISTORY_CHECK: check_stopped_history(workload, events, excuses, test.check_limit_s), **checks}
+    except UndecidedError:
+        if not _select_failed(apply_doubts(checks, known.excuses)):
+            raise
+
+    despite_doubts = apply_doubts(checks, known.excuses)
+    failed = _select_failed(despite_doubts)
+    if not failed:
+        if withdrawn := next(iter(_select_failed(checks)), None):
+            raise UndecidedError(despite_doubts[withdrawn].reason)
+        return None
+    deciding = next(iter(failed))
+    end_s = events[-1].time / 1e9 if events else 0.0
+    return replace(
+        known,
+        verdict=Verdict.INVALID,
+        reason=failed[deciding].reason,
+        deciding_check=deciding,
+        checks={**failed, RECOVERY: Check(Verdict.UNKNOWN, _STOPPED)},
+        untried=[_STOPPED],
+        operations=count_operations(events),
+        faults=fault_rows(events),
+        excuses=[replace(excuse, end=min(excuse.end, max(end_s, excuse.begin))) for excuse in known.excuses],
+    )
+
+
+def _select_failed(checks: Mapping[str, Check]) -> dict[str, Check]:
+    return {name: check for name, check in checks.items() if check.verdict is Verdict.INVALID}
+
+
+def check_stopped_history(
+    workload: Workload, events: Sequence[Event], excuses: Sequence[Excuse] | None, limit_s: float
+) -> Check:
+    """Return an invalid check if no continuation of the events is valid, and otherwise an unknown one.
+
+    Raises `UndecidedError` if time runs out, or if a workload that needs a whole history rejects the events.
+    """
+
+    def check(history: History, budget: Budget) -> Result:
+        return require_result(workload.check_prefix(history, budget))
+
+    history = _drop_unsettled_reads(workload, build_history(events, excuses))
+    meter = Meter(Budget(seconds=limit_s))
+    result = check(history, Budget(seconds=limit_s))
+    if result.verdict is Verdict.UNKNOWN and not meter.seconds_left:
+        raise UndecidedError(result.reason)
+    if result.verdict is not Verdict.INVALID:
+        return Check(Verdict.UNKNOWN, _STOPPED)
+    if not workload.is_prefix_closed:
+        raise UndecidedError(f"the workload {workload.name} rejects it, but does not set `is_prefix_closed`")
+    return describe_result(result, history, events, (), check, limit_s)
+
+
+def _drop_unsettled_reads(workload: Workload, history: History) -> History:
+    """Return the history without the reads whose verdict later operations could change."""
+    if isinstance(workload, HasLaggingReads):
+        history = workload.drop_lagging_reads(history)
+    if not any(op.f == FINAL_READ for op in history.columns.examples):
+        return history
+    # An indeterminate update may land until the last series of final reads begins, and that may be yet to come.
+    unsettled = {op.key for op in history if op.status == "info" and op.f not in workload.reads}
+    return history.part([index for index, op in enumerate(history) if op.f != FINAL_READ or op.key not in unsettled])
+
+
+def _check_logs(test: Test, checkpoint: Checkpoint, run: Path) -> Check:
+    """Search what the logs held before the stop."""
+    logs = measure_logs(run, test.nodes, checkpoint.logs)
+    if (sizes := checkpoint.log_sizes) is not None:
+        logs = replace(logs, sizes={name: size and sizes.get(name) for name, size in logs.sizes.items()})
+    check = check_log_patterns(checkpoint.fatal_log_patterns, logs, checkpoint.results.excuses)
+    if sizes is not None or not check.failures:
+        return check
+    # A run that was killed could not note where its logs have secrets, so no line may be quoted.
+    violations = [each.violation for each in check.failures if isinstance(each.violation, DescribedViolation)]
+    return failed_check([CheckFailure(f"{each.rule}: see {each.line}", "", each) for each in violations])

@@ -1,0 +1,63 @@
+"""The program with which `campaign.stopped` checks one stopped run. It is no command for users.
+
+    python -m splitbrain.harness.commands.stopped_run RUN ENDING SYSTEM WORKLOAD
+
+SYSTEM and WORKLOAD are the custom code that the user has named, or empty. If the run is invalid, the program saves its
+results. It exits with 0 if it could check the run, and otherwise says why not in its last line.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from splitbrain.harness.checks.stopped import Checkpoint, UndecidedError, begin_checkpoint, judge_stopped_run
+from splitbrain.harness.commands.console.execution import write_page
+from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.replay.trust import with_code
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import BadRecord
+from splitbrain.harness.safety.variables import Occurrence
+from splitbrain.harness.store import CHECKPOINT, INTERRUPTED, SECRET_PLACES, RunDirectory, save, sync
+from splitbrain.harness.stored_runs.artefact import build_artefact
+from splitbrain.harness.stored_runs.run import read_events, read_json
+from splitbrain.harness.stored_runs.secrets import read_secrets
+
+
+def check_run(run: Path, ending: str, system: str, workload: str) -> None:
+    """Check the run, and save its results if it is invalid. Raises an exception if it cannot be checked."""
+    directory = RunDirectory(run.parents[1], run)
+    recorded = untrusted.load(directory.definition, Test)
+    if os.path.lexists(run / CHECKPOINT):
+        test = with_code(recorded, recorded.system, workload)  # the checkpoint stands in for the adapter
+        checkpoint = untrusted.load(run / CHECKPOINT, Checkpoint)
+    else:
+        test = with_code(recorded, system, workload)
+        checkpoint = begin_checkpoint(test, None, run)
+    events = read_events(directory.history) if os.path.lexists(directory.history) else []
+    if events is None:
+        raise UndecidedError("it is damaged, or too large")
+
+    results = judge_stopped_run(test, checkpoint, events, run)
+    if results is None:
+        return
+    places = read_json(run / SECRET_PLACES, list[Occurrence])
+    results = replace(read_secrets(run).hide_in(results), stopped=ending, variables=places or UNSET)
+    save(directory.artefact, build_artefact(recorded, results, events))
+    save(directory.results, results)
+    sync(directory.results)
+    if (run / INTERRUPTED).exists():  # the page quotes logs, whose secrets a killed run could not note
+        write_page(directory, Terminal())
+
+
+if __name__ == "__main__":
+    try:
+        check_run(Path(sys.argv[1]), *sys.argv[2:])
+    except (UndecidedError, UsageError, EnvironmentFailure, BadRecord) as error:
+        sys.exit(str(error))

@@ -1,0 +1,113 @@
+"""What a campaign's run leaves behind for the case that it is stopped, killed or timed out before it has results.
+
+A history alone cannot be judged. Its check also needs the system's promises, and the ledger's excuses, such as a wrong
+clock. So the run keeps these in `checkpoint.json`, which `checks.stopped` uses later, without the adapter's code.
+
+The checkpoint also says which exits and log lines came before the stop. A service manager sends SIGTERM to every
+process, and a correct node may then print a fatal line or crash, because its helper has gone. If the stop has reached
+only this process, all that was seen counts. If it has reached the nodes too, nothing tells when each node got its
+signal, so the last half second does not count.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.exit_policy import find_unexplained_exits
+from splitbrain.harness.checks.logs import FetchedLogs, measure_logs
+from splitbrain.harness.checks.node_exits import check_exits, exit_rows
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.checks.results import Results
+from splitbrain.harness.checks.stopped import NEVER_S, Checkpoint, begin_checkpoint
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.cluster.exits import Exit
+from splitbrain.harness.cluster.ledger import EXITS
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.store import CHECKPOINT, save
+
+_SAMPLE_S = 0.25
+_KEPT_SAMPLES = 3
+"""The oldest of these samples is at least half a second old."""
+
+
+class _Sample(NamedTuple):
+    """The logs and the failed exits that the run has seen until some moment."""
+
+    logs: FetchedLogs | None = None
+    exits: Sequence[Exit] = ()
+
+
+class CheckpointWriter:
+    """The writer of a cluster's `checkpoint.json`. `hide` removes the run's secrets."""
+
+    def __init__(
+        self, test: Test, cluster: Cluster, observations: RunObservations, run: Path, hide: Callable[[Results], Results]
+    ) -> None:
+        self._cluster = cluster
+        self._observations = observations
+        self._run = run
+        self._hide = hide
+        self._first = begin_checkpoint(test, cluster.system, run)
+        self._samples = deque([_Sample()], maxlen=_KEPT_SAMPLES)
+        self._is_ending = False
+        cluster.ledger.on_excuse = self._save
+        self._save()
+
+    async def sample_forever(self) -> None:
+        """Sample the logs and the crashes, and save the checkpoint when a crash has settled or an excuse has ended."""
+        saved = None
+        while not self._is_ending:
+            logs = measure_logs(self._run, self._cluster.environment.nodes, self._first.logs)
+            # A node may answer SIGTERM with any exit status, and take its time. So only a crash says something.
+            crashes = [*filter(self._observations.exit_policy.is_fatal, self._cluster.exits.seen)]
+            self._samples.append(_Sample(logs, crashes))
+            state = len(self._samples[0].exits), [excuse.end for excuse in self._observations.excuses]
+            if state != saved:
+                saved = state
+                self._save()
+            await self._cluster.environment.sleep(_SAMPLE_S)
+
+    def note_teardown(self) -> None:
+        """Note that whatever the nodes do from now on may be due to their end."""
+        self._is_ending = True
+        self._save()
+
+    def note_fetched_logs(self) -> None:
+        """Let the fetched logs and all exits count, unless the nodes have been told to stop."""
+        if not self._cluster.environment.has_stop_reached_nodes:
+            failures = [*filter(self._observations.exit_policy.is_failure, self._observations.exits or ())]
+            self._samples = deque([_Sample(self._observations.logs, failures or self._samples[-1].exits)])
+            self._save()
+
+    def _save(self) -> None:
+        # A full disk also stops the history, and the run then reports that.
+        with suppress(EnvironmentFailure):
+            save(self._run / CHECKPOINT, self._build())
+
+    def _build(self) -> Checkpoint:
+        observations = self._observations
+        settled = self._samples[0]
+        # These are copies, so that the run's own checks do not find them used. JSON has no infinity.
+        excuses = [replace(excuse, end=min(excuse.end, NEVER_S)) for excuse in observations.excuses]
+        exits = find_unexplained_exits(settled.exits, excuses)
+        check = check_exits(exits, observations.exit_policy, observations.fatal_log_patterns, excuses)
+        results = replace(
+            self._first.results,
+            checks={EXITS: check} if check.verdict is Verdict.INVALID else {},
+            exits=exit_rows(exits, observations.exit_policy),
+            excuses=excuses,
+            lists_wrong_clocks=True,
+            origin=self._cluster.environment.origin,
+            began_ns=observations.began_ns,
+            system_version=observations.system_version,
+        )
+        sizes = settled.logs.sizes if settled.logs else {}
+        return replace(self._first, results=self._hide(results), log_sizes=sizes if self._is_ending else None)
