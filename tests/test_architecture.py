@@ -415,7 +415,10 @@ def test_every_warning_says_what_to_do():
 
 def test_the_results_are_built_once():
     """Only what is known after the results exist may be added: by a wrapper, by a second run, or about their text."""
-    assert find_functions(["."], lambda node: is_call_of(node, "Results")) == {"checks/results.py:build_results"}
+    assert find_functions(["."], lambda node: is_call_of(node, "Results")) == {
+        "checks/results.py:build_results",
+        "checks/stopped.py:begin_checkpoint",  # a run that is stopped never comes to `build_results`
+    }
 
     def amends_results(node):
         return is_call_of(node, "replace") and node.args and ast.unparse(node.args[0]) == "results"
@@ -432,6 +435,8 @@ def test_only_a_doubt_in_the_ledger_takes_back_a_verdict():
         "checks/doubts.py:_apply",
         "checks/results.py:add_doubts",
         "run/secrets.py:hide_in_checks",  # it changes only texts
+        # These give a stopped run its first verdict.
+        *("checks/stopped.py:judge_stopped_run", "run/files/checkpoint.py:_build"),
     }
     judging = find_files(RUN_FOLDERS, lambda node: is_call_of(node, "Check", "Judgement"))
     assert {file.partition("/")[0] for file in judging} == {"checks"}

@@ -17,7 +17,7 @@ from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 from splitbrain.harness.agent.disk_layer.backing_store import find_extents
-from splitbrain.harness.store import TEMPORARY
+from splitbrain.harness.outputs import open_output
 
 MAX_FILE_BYTES = 2 << 30
 """Of one file's data. The holes of a sparse file do not count."""
@@ -123,15 +123,9 @@ class Tarball:
 @contextmanager
 def create_tarball(path: Path) -> Iterator[Tarball]:
     """Yield an empty archive, which replaces `path` only once it is complete. Raises `OSError`."""
-    draft = path.with_name(path.name + TEMPORARY)
-    draft.unlink(missing_ok=True)
-    try:
-        with draft.open("xb") as file, gzip.GzipFile("", "wb", _COMPRESSION_LEVEL, file) as stream:
-            yield Tarball(stream)
-            stream.write(bytes(2 * tarfile.BLOCKSIZE))
-        draft.replace(path)
-    finally:
-        draft.unlink(missing_ok=True)
+    with open_output(path) as file, gzip.GzipFile("", "wb", _COMPRESSION_LEVEL, file) as stream:
+        yield Tarball(stream)
+        stream.write(bytes(2 * tarfile.BLOCKSIZE))
 
 
 @contextmanager

@@ -6,6 +6,7 @@ a completion is indeterminate, and a read that may still catch up proves nothing
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -94,10 +95,10 @@ def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event
         excuses = known.excuses if known.lists_wrong_clocks else None
         checks = {HISTORY_CHECK: check_stopped_history(workload, events, excuses, test.check_limit_s), **checks}
     except UndecidedError:
-        if not _select_failed(apply_doubts(checks, known.excuses)):
+        if not _select_failed(_apply_earlier_doubts(checks, known.excuses)):
             raise
 
-    despite_doubts = apply_doubts(checks, known.excuses)
+    despite_doubts = _apply_earlier_doubts(checks, known.excuses)
     failed = _select_failed(despite_doubts)
     if not failed:
         if withdrawn := next(iter(_select_failed(checks)), None):
@@ -116,6 +117,17 @@ def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event
         faults=fault_rows(events),
         excuses=[replace(excuse, end=min(excuse.end, max(end_s, excuse.begin))) for excuse in known.excuses],
     )
+
+
+def _apply_earlier_doubts(checks: Mapping[str, Check], excuses: Sequence[Excuse]) -> dict[str, Check]:
+    """Apply each doubt, unless it arose only after a violation was complete."""
+    applied = {}
+    for name, check in checks.items():
+        ends_s = (failure.period.end_s if failure.period else math.inf for failure in check.failures)
+        # The checkpoint has only such exits and log lines as came before any late doubt.
+        end_s = min(ends_s, default=math.inf) if name == HISTORY_CHECK else 0.0
+        applied |= apply_doubts({name: check}, [excuse for excuse in excuses if excuse.begin <= end_s])
+    return applied
 
 
 def _select_failed(checks: Mapping[str, Check]) -> dict[str, Check]:

@@ -10,6 +10,7 @@ from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.outputs import ARCHIVE, is_output, require_replaceable
 from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:
@@ -24,7 +25,8 @@ ArchiveFlag = Annotated[
         "each run that is not valid, so it can contain secrets. Of a valid run it has only the outcome, "
         "unless the run is the first with a warning that may mean damage. The command leaves out, and names, "
         "sockets, pipes, devices, unreadable files, files with more than 2 GiB of data, and symbolic links "
-        "that are absolute or contain `..`. An interrupted campaign still writes its archive.",
+        "that are absolute or contain `..`. An interrupted campaign still writes its archive. An earlier "
+        "archive is replaced, but no other file is.",
     ),
 ]
 
@@ -44,6 +46,7 @@ def prepare_archive(path: Path | None, reports: Path | None) -> None:
     if reports is not None and path.parent.resolve().is_relative_to(reports.resolve()):
         problem = "it can contain secrets, and would be shared with the reports"
         raise UsageError(f"--archive {path}: {problem}; name a file outside --to {reports}")
+    require_replaceable(path, ARCHIVE, "--archive")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.unlink(missing_ok=True)
@@ -58,12 +61,13 @@ def save_archive(campaign: CampaignDirectory, path: Path | None, terminal: Termi
     if path is None:
         return None
     terminal.best_effort(f"--archive {path}", lambda: _write(campaign, path, terminal))
-    return path if os.path.isfile(path) else None
+    return path if is_output(path, ARCHIVE) else None
 
 
 def _write(campaign: CampaignDirectory, path: Path, terminal: Terminal) -> None:
     from splitbrain.harness.campaign.archive import write_archive
 
+    require_replaceable(path, ARCHIVE, "--archive")  # hours may have passed since `prepare_archive`
     terminal.say(f"packing the failed runs into {path}")
     omissions = write_archive(campaign, path)
     for omission in omissions[:_MAX_LISTED_OMISSIONS]:

@@ -370,14 +370,15 @@ def _prepare_outputs(gate_runner: GateRunner | None, archive: Path | None, repor
 
 
 def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignDirectory | None = None) -> None:
-    """Prune the store to the plan's budget. The `current` campaign is kept, even if another one is newer.
+    """Prune the plan's campaigns to its budget. The `current` campaign is kept, even if another one is newer.
 
     Errors are only reported.
     """
     from splitbrain.harness.campaign.prune.store import prune_store
 
     def step() -> None:
-        pruned = prune_store(store, plan.store, time.time(), terminal.say, spared=current.path if current else None)
+        spared = current.path if current else None
+        pruned = prune_store(store, plan.store, time.time(), terminal.say, spared=spared, plan=plan.name)
         if pruned.removed or pruned.reduced or not pruned.within_budget:
             terminal.say(f"pruned {store}: {pruned}")
 

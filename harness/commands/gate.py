@@ -22,8 +22,8 @@ from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.outputs import find_kind, is_output, open_output, require_replaceable
 from splitbrain.harness.safety.escape import shell
-from splitbrain.harness.store import replace_file
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaign.directory import CampaignDirectory
@@ -64,8 +64,8 @@ class GateOptions:
         Flag(
             metavar="FILE",
             group=Group.GATE,
-            help="Write a baseline that accepts this campaign's failures and warnings, and keeps the entries of "
-            "--baseline. The new file does not change this decision.",
+            help="Add this campaign's failures and warnings to this baseline, or create it. The file keeps its "
+            "entries and notes, and also gets those of --baseline. That does not change this decision.",
         ),
     ] = None
     fail_on_warnings: Annotated[
@@ -239,6 +239,8 @@ class GateRunner:
         self._reports = _parse_reports(options.report)
         _require_valid_settings(options)
         _require_writable(options.write_baseline, options.to)
+        if options.write_baseline is not None:
+            baseline.read_if_present(options.write_baseline)
         self.accepted = (
             baseline.read_baseline(options.baseline) if options.baseline is not None else baseline.EMPTY_BASELINE
         )
@@ -246,12 +248,18 @@ class GateRunner:
     def remove_reports(self) -> None:
         """Remove old reports of the requested kinds from the directory `--to`. Does nothing without that option.
 
-        They would be mistaken for new ones if the gate never ran.
+        They would be mistaken for new ones if the gate never ran. Raises `UsageError`, and removes nothing, if another
+        file has the name of a report.
         """
-        if (to := self._options.to) is not None:
-            for kind in self._reports:
-                pattern = re.escape(REPORTS[kind]).replace("1", r"\d+")
-                for path in (path for path in to.glob("*") if re.fullmatch(pattern, path.name)):
+        if (to := self._options.to) is None:
+            return
+        names = [REPORTS[kind] for kind in self._reports]
+        for name in names:
+            require_replaceable(to / name, _find_report_kind(name), "--to")
+        for name in names:
+            pattern = re.escape(name).replace("1", r"\d+")
+            for path in to.glob("*"):
+                if re.fullmatch(pattern, path.name) and is_output(path, _find_report_kind(name)):
                     self._terminal.best_effort(str(path), path.unlink)
 
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> GateResult:
@@ -291,11 +299,12 @@ class GateRunner:
     def _write_baseline(self, rows: Sequence[Row]) -> None:
         """With `--write-baseline`, write a baseline that accepts what `rows` have, and print its new entries."""
         from splitbrain.checkers.history.display import pluralize
-        from splitbrain.harness.campaign.gate.baseline import write_baseline
+        from splitbrain.harness.campaign.gate.baseline import read_if_present, write_baseline
 
         if (path := self._options.write_baseline) is not None:
+            before = (self.accepted, read_if_present(path))
+            earlier = {str(entry) for each in before for entry in (*each.failures, *each.warnings)}
             accepted = write_baseline(path, rows, self.accepted)
-            earlier = set(map(str, (*self.accepted.failures, *self.accepted.warnings)))
             for entry in (*accepted.failures, *accepted.warnings):
                 if str(entry) not in earlier:
                     self._terminal.say(f"now accepted: {entry}")
@@ -319,7 +328,9 @@ class GateRunner:
                     for image in save_images(result.campaign.store, result.decision.listed_failures, to):
                         self._terminal.say(f"wrote {image}")
                     continue
-                replace_file(path, _render_report(kind, result, self.accepted).encode(errors="replace"))
+                require_replaceable(path, _find_report_kind(path.name), "--report")
+                with open_output(path) as file:
+                    file.write(_render_report(kind, result, self.accepted).encode(errors="replace"))
             except OSError as error:
                 raise UsageError(f"--to {to}: {error.strerror}; name a writable directory") from error
             self._terminal.say(f"wrote {path}")
@@ -354,6 +365,12 @@ def print_decision(result: GateResult, terminal: Terminal) -> None:
     )
     terminal.lines(lines)
     terminal.verdict(result.decision.verdict, last)
+
+
+def _find_report_kind(name: str) -> str:
+    kind = find_kind(name)
+    assert kind is not None, "every report can be recognised"
+    return kind
 
 
 def _parse_reports(text: str | None) -> list[str]:

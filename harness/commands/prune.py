@@ -34,8 +34,10 @@ def prune_command(
     outside a campaign counts as abandoned once it has written nothing for a day.
 
     To prune automatically, set the budget in the [store] table of a plan's TOML file. Every campaign started from that
-    plan then prunes the store before its first run and after its last run. While a campaign runs, the disk needs room
-    for store.disk_mb plus keep.disk_mb, and more if many runs fail.
+    plan then prunes before its first run and after its last run. A plan, also as PLAN here, prunes only its own
+    campaigns. It keeps the newest campaign with each failure, and any campaign with a run that may hide a failure.
+
+    While a campaign runs, the disk needs room for store.disk_mb plus keep.disk_mb, and more if many runs fail.
     """
     from splitbrain.harness.campaign.plan.load import load_plan
     from splitbrain.harness.campaign.prune.store import prune_store
@@ -44,13 +46,14 @@ def prune_command(
     for name, value in overrides.items():
         if not 0 < value < float("inf"):
             raise UsageError(f"--{name.replace('_', '-')} {value:g}: must be a number greater than 0")
-    budget = load_plan(plan, {"seeds": {"count": 1}, "store": overrides}).store
+    loaded = load_plan(plan, {"seeds": {"count": 1}, "store": overrides})
+    budget = loaded.store
     if not budget.is_bounded:
         raise UsageError("no budget: give --days or --disk-mb, or a plan that has days or disk_mb in [store]")
     if not store.is_dir():
         raise UsageError(f"--store {store}: no such directory")
     terminal = Terminal(json)
-    pruned = prune_store(store, budget, time.time(), terminal.say, dry_run)
+    pruned = prune_store(store, budget, time.time(), terminal.say, dry_run, plan=None if plan is None else loaded.name)
     if json:
         terminal.document(pruned)
     else:

@@ -25,6 +25,7 @@ from splitbrain.harness.commands.console.output import Terminal, printable
 from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.outputs import require_replaceable
 from splitbrain.harness.store import PAGE
 
 if TYPE_CHECKING:
@@ -43,7 +44,8 @@ _OutputFlag = Annotated[
         metavar="FILE",
         group=Group.COMMON,
         help="The file to write, or - for standard output. The default is report.html in the directory of the run "
-        "or the campaign. For a history file, the report goes into the working directory.",
+        "or the campaign. For a history file, the report goes into the working directory. An earlier "
+        "report is replaced, but no other file is.",
     ),
 ]
 _PngFlag = Annotated[
@@ -148,13 +150,14 @@ def _write_run(
     """Write the HTML report or image of a run or a history. Return its path, and what else `--json` prints.
 
     Without `output`, it goes into the run's directory or, for a file, into the working directory. Raises `UsageError`
-    rather than overwrite the history.
+    rather than overwrite the history, or any other file that is no report.
     """
     from splitbrain.harness.report.page.content import build_report, find_history_file
 
     target = output or (path / PAGE if path.is_dir() else Path(path.name)).with_suffix(suffix)
     if target.exists() and target.samefile(find_history_file(path) or path):
         raise UsageError(f"{target} is the history itself; name another file with --output")
+    _require_replaceable(target, suffix)
     if (file := find_history_file(path)) is None:
         report = build_report(path)
         details: dict[str, object] = {"verdict": report.content.verdict, "reason": printable(report.content.sentence)}
@@ -172,7 +175,7 @@ def _write_run(
         from splitbrain.harness.report.plot import save_image
 
         try:
-            save_image(report.data, f"{report.content.verdict}: {report.content.sentence}", target)
+            save_image(report.data, f"{report.content.verdict}: {report.content.sentence}", target, suffix)
         except OSError as error:
             raise UsageError(f"{target}: {error.strerror}; name another file with --output") from error
     return target, details
@@ -260,8 +263,14 @@ def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) ->
         index.refresh()
         page = render_campaign_page(load_campaign_history(campaign, index))
     target = output or campaign.page
+    _require_replaceable(target, suffix)
     write_page(target, page)
     return target
+
+
+def _require_replaceable(target: Path, suffix: str) -> None:
+    if target != STDOUT:
+        require_replaceable(target, suffix, "--output")
 
 
 def write_page(target: Path, page: str) -> None:

@@ -30,8 +30,8 @@ MAX_OPERATION_LENGTH = 80
 MAX_PROCESS_LENGTH = 32
 
 
-def save_image(data: PageData, title: str, path: Path) -> None:
-    """Write the picture; the suffix of the path says whether as PNG or SVG. Raises `UsageError` without matplotlib."""
+def save_image(data: PageData, title: str, path: Path, suffix: str = "") -> None:
+    """Write the picture; `suffix`, or else the path's, selects PNG or SVG. Raises `UsageError` without matplotlib."""
     try:
         from matplotlib.figure import Figure
     except ImportError as error:
@@ -48,8 +48,9 @@ def save_image(data: PageData, title: str, path: Path) -> None:
         _shade_periods(axes, data)
         axes.set_xlim(data.begin_ms, data.end_ms)
     rate_axes.set_xlabel("ms since the start of the run" if data.unit == "ms" else "events")
-    field = {".png": "Software", ".svg": "Creator"}.get(path.suffix)
-    figure.savefig(path, dpi=110, metadata={field: IMAGE_CREATOR} if field else None)
+    suffix = suffix or path.suffix
+    field = {".png": "Software", ".svg": "Creator"}[suffix]
+    figure.savefig(path, format=suffix[1:], dpi=110, metadata={field: IMAGE_CREATOR})
 
 
 def _sanitize_label(text: str, max_length: int) -> str:

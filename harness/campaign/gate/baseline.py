@@ -11,9 +11,10 @@ rewrite.
 from __future__ import annotations
 
 import os
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -21,15 +22,15 @@ from msgspec.structs import replace
 from splitbrain.harness.campaign.warnings import list_warnings
 from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.definition.spellings import Spellings
-from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash, is_same_failure
 from splitbrain.harness.gaps import WarningRow
+from splitbrain.harness.outputs import open_output
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.hiding import find_given_secrets
 from splitbrain.harness.safety.placeholders import could_stand_for, without_names
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
-from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.version import VERSION
@@ -248,36 +249,77 @@ EMPTY_BASELINE = Baseline(SCHEMA)
 
 def read_baseline(path: Path) -> Baseline:
     """Read a baseline file. Raises `UsageError` if it is unreadable, malformed or of an unknown schema."""
-    hint = "create one with splitbrain gate --write-baseline"
+    return _read(path, "--baseline", "create one with splitbrain gate --write-baseline")
+
+
+def read_if_present(path: Path) -> Baseline:
+    """Read the file that is to be written, which may be absent or empty. Raises `UsageError` if it is no baseline."""
+    if not _has_content(path):
+        return EMPTY_BASELINE
+    return _read(path, "--write-baseline", "repair it, or name another file")
+
+
+def _has_content(path: Path) -> bool:
+    return os.path.exists(path) and (not path.is_file() or path.stat().st_size > 0)
+
+
+def _read(path: Path, flag: str, hint: str) -> Baseline:
     try:
         content = untrusted.read(path, follow=True)
     except BadRecord as error:
-        raise UsageError(f"--baseline {error}; {hint}") from None
+        raise UsageError(f"{flag} {error}; {hint}") from None
     try:
         baseline = untrusted.decode(path, content, Baseline)
     except BadRecord as error:
-        raise UsageError(f"--baseline {path}: not a baseline ({error.reason}); {hint}") from None
+        raise UsageError(f"{flag} {path}: not a baseline ({error.reason}); {hint}") from None
     if baseline.baseline != SCHEMA:
         raise UsageError(
-            f"--baseline {path}: written by splitbrain {short(baseline.version)} with schema {baseline.baseline}; "
+            f"{flag} {path}: written by splitbrain {short(baseline.version)} with schema {baseline.baseline}; "
             f"this version reads schema {SCHEMA}"
         )
     return baseline
 
 
-def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_BASELINE) -> Baseline:
-    """Write and return a baseline that accepts the failures and warnings of `rows`, and the entries of `previous`.
+def write_baseline(path: Path, rows: Iterable[Row], also: Baseline = EMPTY_BASELINE) -> Baseline:
+    """Add the failures and warnings of `rows`, and the entries of `also`, to a file. Return its new baseline.
 
     A new entry gets the notes of the old entries that its failure resembles, marked as copies unless the signature is
-    the same. Raises `UsageError` if the file is not writable.
+    the same. Raises `UsageError` if the file is no baseline, or is not writable.
     """
     rows = list(rows)
+    previous = _combine(read_if_present(path), also)
     baseline = Baseline(SCHEMA, _accept_failures(rows, previous), warnings=_accept_warnings(rows, previous))
+    document = msgspec.to_builtins(baseline)
+    if _has_content(path):
+        stored = msgspec.json.decode(untrusted.read(path, follow=True))
+        document = _keep_own_fields(stored, baseline, previous.find_successions(rows))
     try:
-        save(path, baseline)
-    except EnvironmentFailure as failure:
-        raise UsageError(f"--write-baseline {path}: {failure}; name a writable file") from None
+        with open_output(path.resolve()) as file:
+            file.write(msgspec.json.format(msgspec.json.encode(document), indent=2) + b"\n")
+    except OSError as error:
+        raise UsageError(f"--write-baseline {path}: {error.strerror}; name a writable file") from None
     return baseline
+
+
+def _combine(first: Baseline, second: Baseline) -> Baseline:
+    """Return a baseline with the entries of both. It is of another version if either is."""
+    version = second.version if first.version == VERSION else first.version
+    failures = [*dict.fromkeys([*first.failures, *second.failures])]
+    return Baseline(SCHEMA, failures, version, [*first.warnings, *second.warnings])
+
+
+def _keep_own_fields(stored: dict[str, Any], baseline: Baseline, successions: Sequence[Succession]) -> dict[str, Any]:
+    """Return the baseline as JSON, with the fields that the user has added to the stored file and to its failures."""
+    own = defaultdict[tuple[Signature, Scope | None], dict[str, Any]](dict)
+    for fields in stored.get("failures", ()):
+        entry = msgspec.convert(fields, AcceptedFailure)
+        added = {name: value for name, value in fields.items() if name not in AcceptedFailure.__struct_fields__}
+        own[entry.signature, entry.scope] |= added
+    for row, failure, entry in successions:
+        if entry.names(failure) or entry.reveals_secret_of(failure):  # the new entry replaces the old one
+            own[failure, Scope.from_cell(row.cell)] |= own[entry.signature, entry.scope]
+    failures = [msgspec.to_builtins(entry) | own[entry.signature, entry.scope] for entry in baseline.failures]
+    return {**stored, **msgspec.to_builtins(baseline), "failures": failures}
 
 
 def _accept_failures(rows: Sequence[Row], previous: Baseline) -> list[AcceptedFailure]:

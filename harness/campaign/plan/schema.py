@@ -299,7 +299,10 @@ class Keep(_StrictModel):
 
 
 class StoreBudget(_StrictModel):
-    """The limits of the whole store: the age of campaigns and runs in days, and megabytes for all of them."""
+    """The limits of the store: the age of campaigns in days, and megabytes for the whole store.
+
+    A plan prunes only its own campaigns, and never the only record of a failure.
+    """
 
     days: Positive | None = None
     disk_mb: Positive | None = None

@@ -149,7 +149,7 @@ def _translate_scheduler_errors(client: Client) -> Iterator[None]:
 
 
 def run_remotely(
-    assignment: Assignment, limits: RunLimits, keep_all: bool, sweeps: bytes, code: set[Any], owner: str = ""
+    assignment: Assignment, limits: RunLimits, keep_all: bool, sweeps: bytes, code: set[Any], owner: str
 ) -> bytes:
     """Execute a run on a worker, and return it packed. Also removes scratch directories that dead workers left."""
     if names := sorted({name for name, _ in code - identify_code(assignment.campaign, assignment.cell)}):

@@ -11,6 +11,9 @@ in order, oldest first:
 
 The last two steps are taken only if they can bring the store within its budget.
 
+A plan prunes without being asked each time, so it may do less: it prunes only its own campaigns, and never removes the
+only record of a failure.
+
 Running campaigns and the user's files (see `prune.files`) are never touched. Pruning never makes a gate pass: a failed
 run is deleted only with its whole campaign, and the last campaign of a plan only after all earlier ones.
 """
@@ -25,7 +28,7 @@ import stat
 import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 
@@ -43,12 +46,14 @@ from splitbrain.harness.campaign.prune.files import (
     list_campaign_files,
     list_run_files,
 )
+from splitbrain.harness.campaign.prune.records import find_only_records
 from splitbrain.harness.campaign.prune.retention import list_surplus_files, reduce_run
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, LINKS, RESULTS, STAMP, Say, is_link_name
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.row import Outcome, Row
+from splitbrain.harness.stored_runs.run import read_test
 from splitbrain.harness.stored_runs.verification import read_run_row
 
 _DAY_S = 86400.0
@@ -79,7 +84,8 @@ class PruneResult(msgspec.Struct, frozen=True):
 class _Candidate:
     """A campaign (with an `entry`) or a standalone run that may be pruned.
 
-    `is_last` marks the last campaign of a plan, which may be removed only after all of its `predecessors`.
+    `is_last` marks the last campaign of a plan, which may be removed only after all of its `predecessors`. A
+    campaign that `is_only_record` of a failure may lose only its valid runs.
     """
 
     path: Path
@@ -87,6 +93,7 @@ class _Candidate:
     entry: CampaignEntry | None = None
     is_last: bool = False
     predecessors: Sequence[Path] = ()
+    is_only_record: bool = False
 
     def hold_lock(self) -> AbstractContextManager[None]:
         """Return a context manager that locks a campaign. Entering it raises `UsageError` if it is running."""
@@ -119,19 +126,30 @@ class _Candidate:
 
 
 def prune_store(
-    store: Path, budget: StoreBudget, now: float, say: Say, dry_run: bool = False, spared: Path | None = None
+    store: Path,
+    budget: StoreBudget,
+    now: float,
+    say: Say,
+    dry_run: bool = False,
+    spared: Path | None = None,
+    plan: str | None = None,
 ) -> PruneResult:
     """Prune the store until it is within its budget. `say` is called for each item that cannot be removed.
 
-    The `spared` campaign is protected like the newest campaign.
+    The `spared` campaign is protected like the newest campaign. `plan` is the name of the plan that has the budget.
     """
     store = store.resolve()
     max_bytes = (budget.disk_mb or math.inf) * 1e6
     cutoff = now - (budget.days or math.inf) * _DAY_S
     campaigns = list(_find_campaigns(store))
+    if plan is not None:
+        campaigns = [candidate for candidate in campaigns if candidate.entry and candidate.entry.plan == plan]
+        only_records = find_only_records([candidate.entry.campaign for candidate in campaigns if candidate.entry])
+        campaigns = [replace(candidate, is_only_record=candidate.path in only_records) for candidate in campaigns]
+    single_runs = _find_standalone_runs(store, now) if plan is None else ()
     # A campaign with a start time in the future is kept, but does not displace the newest campaign.
     past = [candidate for candidate in campaigns if candidate.began <= now]
-    old = [candidate for candidate in (*past[:-1], *_find_standalone_runs(store, now)) if candidate.path != spared]
+    old = [candidate for candidate in (*past[:-1], *single_runs) if candidate.path != spared]
     old.sort(key=lambda candidate: (candidate.is_last, candidate.began))
     newest = [candidate for candidate in campaigns if candidate not in old]
     pruner = _Pruner(store, say, dry_run)
@@ -151,7 +169,7 @@ def prune_store(
         pruner.apply_until_within(max_bytes, pruner.remove, old)
         pruner.sync_store()
     removed = [str(path.relative_to(store)) for path in pruner.removed]
-    reason = pruner.explain_excess(max_bytes, removable) if pruner.exceeds(max_bytes) else None
+    reason = pruner.explain_excess(max_bytes, removable, plan) if pruner.exceeds(max_bytes) else None
     return PruneResult(removed, pruner.reduced_count, before, pruner.size_bytes, reason is None, reason)
 
 
@@ -209,7 +227,8 @@ class _Pruner:
         removable: dict[Path, list[Path]] = {}
 
         def consider(candidate: _Candidate) -> None:
-            if all(path in self.removed or path in removable for path in candidate.predecessors):
+            is_next = all(path in self.removed or path in removable for path in candidate.predecessors)
+            if is_next and not candidate.is_only_record:
                 paths = candidate.list_generated_paths()
                 for directory in {path.parent for path in paths}:
                     if not os.access(directory, os.W_OK):
@@ -220,7 +239,7 @@ class _Pruner:
             self.try_step(consider, candidate)
         return removable
 
-    def explain_excess(self, max_bytes: float, removable: Mapping[Path, Sequence[Path]]) -> str:
+    def explain_excess(self, max_bytes: float, removable: Mapping[Path, Sequence[Path]], plan: str | None) -> str:
         """Return why the store exceeds its budget."""
         retained = [paths for root, paths in removable.items() if root not in self.removed]
         excluded = {str(path) for paths in retained for path in paths if not path.is_dir()}
@@ -233,6 +252,8 @@ class _Pruner:
             f"because {(self.size_bytes - retained_bytes) / 1e6:.1f} MB must stay: "
             "the newest campaign, whatever is running, and files that splitbrain did not write"
         )
+        if plan is not None:
+            reason += ", and for a plan also single runs, other plans' campaigns and the only record of each failure"
         if sizes:
             largest = max(sizes, key=sizes.__getitem__)
             reason += f" (the largest is {short(largest)} with {sizes[largest] / 1e6:.1f} MB)"
@@ -271,8 +292,8 @@ class _Pruner:
             self._reduce(candidate, "row")
 
     def remove(self, candidate: _Candidate) -> None:
-        """Delete a campaign or standalone run, unless one of its predecessors still exists."""
-        if any(path not in self.removed for path in candidate.predecessors):
+        """Delete a campaign or standalone run, unless it must stay, or one of its predecessors still exists."""
+        if candidate.is_only_record or any(path not in self.removed for path in candidate.predecessors):
             return
         runs = 1 if candidate.entry is None else len(list(candidate.entry.campaign.runs()))
         paths = candidate.list_generated_paths()
@@ -422,7 +443,7 @@ def _find_standalone_runs(store: Path, now: float) -> Iterator[_Candidate]:
     """Yield the runs of `splitbrain run` that have ended, or have written nothing for a day."""
     for run in store.glob("[!.]*/*T*Z*"):
         has_run_name = re.fullmatch(rf"{STAMP}(-\d+)?", run.name) and not is_link_name(run.parent.name)
-        if has_run_name and run.resolve() == run and (run / DEFINITION).is_file():
+        if has_run_name and run.resolve() == run and read_test(run).seed is not None:
             mtimes = [(run / name).stat().st_mtime for name in (DEFINITION, HISTORY) if (run / name).exists()]
             if any((run / name).exists() for name in (RESULTS, INTERRUPTED)) or max(mtimes) < now - _DAY_S:
                 yield _Candidate(run, mtimes[0])

@@ -27,6 +27,7 @@ from splitbrain.checkers.models.properties import CONSISTENCIES, RELAXATIONS
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.outputs import GRAPH, require_replaceable
 
 Choice = TypeVar("Choice", bound=str)
 Several = list[str] | None
@@ -400,6 +401,8 @@ def parse_flags(flags: CheckFlags) -> CheckOptions:
         flags = dataclasses.replace(flags, consistency=consistency)
     if flags.graph is not None and (flags.graph.is_dir() or not flags.graph.parent.is_dir()):
         raise UsageError(f"--graph {flags.graph}: expected a file in an existing directory")
+    if flags.graph is not None:
+        require_replaceable(flags.graph, GRAPH, "--graph")
     results = _parse_pairs("--result", flags.results, "NAME=MEANING")
     for f, meaning in results.items():
         if meaning not in MEANINGS:

@@ -9,6 +9,7 @@ from pathlib import Path
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.failures import FailureGroup
 from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.outputs import require_replaceable
 from splitbrain.harness.report.shrink import render_shrunk_run
 from splitbrain.harness.report.text import timeline_lines
 from splitbrain.harness.shrink.summary import SHRUNK
@@ -62,5 +63,6 @@ def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) 
     for number, failure in enumerate(failures[:MAX_EXAMPLES], 1):
         run_report = build_report(store / failure.example.run, signature=failure.signature)
         files.append(directory / f"failure-{number}.png")
+        require_replaceable(files[-1], ".png", "--report images")
         save_image(run_report.data, f"{failure.title}, seed {failure.example.seed}", files[-1])
     return files

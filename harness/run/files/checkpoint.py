@@ -6,13 +6,14 @@ clock. So the run keeps these in `checkpoint.json`, which `checks.stopped` uses 
 The checkpoint also says which exits and log lines came before the stop. A service manager sends SIGTERM to every
 process, and a correct node may then print a fatal line or crash, because its helper has gone. If the stop has reached
 only this process, all that was seen counts. If it has reached the nodes too, nothing tells when each node got its
-signal, so the last half second does not count.
+signal, so the exits and log lines of the last half second do not count. A doubt that arises after that moment, for
+example because a helper has exited, says nothing against a violation before it.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -39,10 +40,12 @@ _KEPT_SAMPLES = 3
 
 
 class _Sample(NamedTuple):
-    """The logs and the failed exits that the run has seen until some moment."""
+    """The logs, the failed exits and the reasons of the excuses that the run has seen until some moment."""
 
     logs: FetchedLogs | None = None
     exits: Sequence[Exit] = ()
+    reasons: Collection[str] = ()
+    time_s: float = 0.0
 
 
 class CheckpointWriter:
@@ -68,7 +71,8 @@ class CheckpointWriter:
             logs = measure_logs(self._run, self._cluster.environment.nodes, self._first.logs)
             # A node may answer SIGTERM with any exit status, and take its time. So only a crash says something.
             crashes = [*filter(self._observations.exit_policy.is_fatal, self._cluster.exits.seen)]
-            self._samples.append(_Sample(logs, crashes))
+            reasons = {excuse.reason for excuse in self._observations.excuses}
+            self._samples.append(_Sample(logs, crashes, reasons, self._cluster.environment.now_ns() / 1e9))
             state = len(self._samples[0].exits), [excuse.end for excuse in self._observations.excuses]
             if state != saved:
                 saved = state
@@ -85,7 +89,7 @@ class CheckpointWriter:
         if not self._cluster.environment.has_stop_reached_nodes:
             failures = [*filter(self._observations.exit_policy.is_failure, self._observations.exits or ())]
             self._samples = deque([_Sample(self._observations.logs, failures or self._samples[-1].exits)])
-            self._save()
+        self._save()
 
     def _save(self) -> None:
         # A full disk also stops the history, and the run then reports that.
@@ -97,6 +101,10 @@ class CheckpointWriter:
         settled = self._samples[0]
         # These are copies, so that the run's own checks do not find them used. JSON has no infinity.
         excuses = [replace(excuse, end=min(excuse.end, NEVER_S)) for excuse in observations.excuses]
+        if self._cluster.environment.has_stop_reached_nodes:
+            for excuse in excuses:
+                if excuse.node is None and excuse.reason not in settled.reasons:
+                    excuse.begin = max(excuse.begin, settled.time_s)
         exits = find_unexplained_exits(settled.exits, excuses)
         check = check_exits(exits, observations.exit_policy, observations.fatal_log_patterns, excuses)
         results = replace(

@@ -119,7 +119,7 @@ def run_on_worker(tmp_path, monkeypatch):
     from splitbrain.harness.campaign.pools import dask
 
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    monkeypatch.setattr(dask, "_get_worker_processes", lambda: None)
+    monkeypatch.setattr(dask, "get_worker", SimpleNamespace)
     monkeypatch.setattr(dask, "identify_code", lambda *_: set())
 
     def run_on_worker(row):
@@ -130,7 +130,7 @@ def run_on_worker(tmp_path, monkeypatch):
 
         monkeypatch.setattr(dask, "run_task", run_task)
         assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
-        return dask.unpack_run(dask.run_remotely(assignment, RunLimits(1.0, 256), False, b"\x80", set()))
+        return dask.unpack_run(dask.run_remotely(assignment, RunLimits(1.0, 256), False, b"\x80", set(), "client"))
 
     return run_on_worker
 
@@ -312,7 +312,7 @@ def test_a_worker_runs_a_task_only_with_the_campaigns_files(tmp_path, monkeypatc
     monkeypatch.setattr(dask, "_run_in_store", lambda *_: dask.RemoteRun(Rows()("valid"), {}))
     assignment = Assignment(campaign=tmp_path.name, job="j", cell=cell, seed=1, attempt=1, began=0.0)
     with pytest.raises(UsageError, match=edited) if edited in PROJECT else nullcontext():
-        dask.run_remotely(assignment, RunLimits(1.0, 256), False, b"\x80", code)
+        dask.run_remotely(assignment, RunLimits(1.0, 256), False, b"\x80", code, "client")
 
 
 @pytest.mark.slow
