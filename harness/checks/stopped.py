@@ -7,8 +7,11 @@ a completion is indeterminate, and a read that may still catch up proves nothing
 from __future__ import annotations
 
 import math
+import os
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from pathlib import Path
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
 
 import msgspec
 from msgspec.structs import replace
@@ -17,16 +20,19 @@ from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.checkers.result import Result, Verdict
+from splitbrain.harness.agent.log_search.stream import CHUNK_BYTES, LogSearch, SearchedLog, Stream
 from splitbrain.harness.checks.doubts import apply_doubts
 from splitbrain.harness.checks.history import build_history, describe_result, require_result
 from splitbrain.harness.checks.judge import count_operations
-from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
+from splitbrain.harness.checks.logs import FetchedLogs, check_log_patterns
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
 from splitbrain.harness.checks.results import Results
 from splitbrain.harness.cluster.ledger import HISTORY_CHECK, LOGS, RECOVERY, Excuse
 from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.impact import fault_rows
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import BadRecord, require_inside
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.workloads.base import HasLaggingReads, Workload
 
@@ -44,7 +50,7 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     """What the check of a stopped run needs, apart from its history and its logs. A run with results has none."""
 
     results: Results
-    """The results as far as they are known, with the excuses and any crash of a node."""
+    """The results as far as they are known, with the excuses and any crash or fatal line that the run has seen."""
     versions: str | None
     """The kind of versions that the system returns."""
     isolation: str | None
@@ -53,8 +59,10 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     """The adapter's patterns of fatal lines."""
     logs: Sequence[str] = ()
     """The names of each node's logs."""
-    log_sizes: Mapping[str, int | None] | None = None
-    """The size of each log before the stop. None if the run was killed, so that all of each log counts."""
+    log_sizes: Mapping[str, int] | None = None
+    """How much of each stored log is yet to be searched, and was written before the stop. None if the run was killed,
+    so that all of each log counts.
+    """
 
 
 def begin_checkpoint(test: Test, system: System | None, run: Path) -> Checkpoint:
@@ -88,7 +96,7 @@ def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event
     """
     known = checkpoint.results
     checks = dict(known.checks)
-    if checkpoint.fatal_log_patterns:
+    if checkpoint.fatal_log_patterns and LOGS not in checks:
         checks[LOGS] = _check_logs(test, checkpoint, run)
     workload = test.configure_workload(checkpoint.versions, checkpoint.isolation)
     try:
@@ -121,7 +129,7 @@ def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event
 
 def _apply_earlier_doubts(checks: Mapping[str, Check], excuses: Sequence[Excuse]) -> dict[str, Check]:
     """Apply each doubt, unless it arose only after a violation was complete."""
-    applied = {}
+    applied: dict[str, Check] = {}
     for name, check in checks.items():
         ends_s = (failure.period.end_s if failure.period else math.inf for failure in check.failures)
         # The checkpoint has only such exits and log lines as came before any late doubt.
@@ -168,12 +176,42 @@ def _drop_unsettled_reads(workload: Workload, history: History) -> History:
     return history.part([index for index, op in enumerate(history) if op.f != FINAL_READ or op.key not in unsettled])
 
 
+def measure_logs(run: Path, nodes: Sequence[str], logs: Sequence[str]) -> dict[str, int]:
+    """Return the sizes of the logs that are in the run's directory, by paths such as `n1/node.log`."""
+    sizes = {}
+    for name in (f"{node}/{PurePosixPath(log).name}" for node in nodes for log in logs):
+        with suppress(BadRecord, OSError):
+            untrusted.require_file(require_inside(run, run / name))
+            sizes[name] = (run / name).stat().st_size
+    return sizes
+
+
+def _search_log(path: Path, size: int, patterns: Sequence[str]) -> SearchedLog:
+    """Search the beginning of a stored log. If its middle was cut, the offsets count the missing bytes too."""
+    # Imported here, because simulated runs need none of its imports.
+    from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap
+
+    search = LogSearch(patterns)
+    with path.open("rb") as file:
+        gap_end, removed = find_gap(os.pread(file.fileno(), MAX_GAP_BYTES, HEAD_BYTES))
+        parts = [(0, min(size, HEAD_BYTES), 0), (gap_end, size, removed)] if gap_end else [(0, size, 0)]
+        for begin, end, shift in parts:
+            stream = Stream(begin + shift)
+            for offset in range(begin, end, CHUNK_BYTES):
+                search.feed(stream, os.pread(file.fileno(), min(CHUNK_BYTES, end - offset), offset))
+            search.finish(stream)
+    return search.report(())
+
+
 def _check_logs(test: Test, checkpoint: Checkpoint, run: Path) -> Check:
-    """Search what the logs held before the stop."""
-    logs = measure_logs(run, test.nodes, checkpoint.logs)
-    if (sizes := checkpoint.log_sizes) is not None:
-        logs = replace(logs, sizes={name: size and sizes.get(name) for name, size in logs.sizes.items()})
-    check = check_log_patterns(checkpoint.fatal_log_patterns, logs, checkpoint.results.excuses)
+    """Search what the stored logs held before the stop."""
+    sizes = checkpoint.log_sizes
+    searched = defaultdict[str, dict[str, SearchedLog]](dict)
+    for name, size in measure_logs(run, test.nodes, checkpoint.logs).items():
+        node, _, log = name.partition("/")
+        settled_size = size if sizes is None else min(size, sizes.get(name, 0))
+        searched[node][log] = _search_log(run / name, settled_size, checkpoint.fatal_log_patterns)
+    check = check_log_patterns(checkpoint.fatal_log_patterns, FetchedLogs(run, searched), checkpoint.results.excuses)
     if sizes is not None or not check.failures:
         return check
     # A run that was killed could not note where its logs have secrets, so no line may be quoted.

@@ -71,6 +71,10 @@ class RunSecrets:
         checks, _ = self._hide_in(cluster.checks, self._public_texts)
         return msgspec.structs.replace(cluster, checks=checks)
 
+    def hide_in_checkpoint(self, results: Results) -> Results:
+        """Return the provisional results of a run that is still going on, without secrets."""
+        return self._hide_in(results, [*self._public_texts, *list_versions(results)])[0]
+
     def hide_in_results(self, results: Results) -> Results:
         """Return the results without secrets, and with the places at which the run's files have them."""
         hidden, secrets = self._hide_in(results, [*self._public_texts, *list_versions(results)])

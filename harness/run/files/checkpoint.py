@@ -13,23 +13,23 @@ example because a helper has exited, says nothing against a violation before it.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exit_policy import find_unexplained_exits
-from splitbrain.harness.checks.logs import FetchedLogs, measure_logs
+from splitbrain.harness.checks.logs import FetchedLogs, check_log_patterns
 from splitbrain.harness.checks.node_exits import check_exits, exit_rows
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.results import Results
-from splitbrain.harness.checks.stopped import NEVER_S, Checkpoint, begin_checkpoint
+from splitbrain.harness.checks.stopped import NEVER_S, Checkpoint, begin_checkpoint, measure_logs
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.cluster.ledger import EXITS
+from splitbrain.harness.cluster.ledger import EXITS, LOGS
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import CHECKPOINT, save
@@ -39,13 +39,15 @@ _KEPT_SAMPLES = 3
 """The oldest of these samples is at least half a second old."""
 
 
-class _Sample(NamedTuple):
+class _Sample(Struct, frozen=True):
     """The logs, the failed exits and the reasons of the excuses that the run has seen until some moment."""
 
-    logs: FetchedLogs | None = None
+    log_sizes: Mapping[str, int] = {}
     exits: Sequence[Exit] = ()
     reasons: Collection[str] = ()
     time_s: float = 0.0
+    fetched_logs: FetchedLogs | None = None
+    """The run's own search of its logs, which leaves no bytes to be searched later."""
 
 
 class CheckpointWriter:
@@ -88,7 +90,9 @@ class CheckpointWriter:
         """Let the fetched logs and all exits count, unless the nodes have been told to stop."""
         if not self._cluster.environment.has_stop_reached_nodes:
             failures = [*filter(self._observations.exit_policy.is_failure, self._observations.exits or ())]
-            self._samples = deque([_Sample(self._observations.logs, failures or self._samples[-1].exits)])
+            self._samples = deque(
+                [_Sample(exits=failures or self._samples[-1].exits, fetched_logs=self._observations.logs)]
+            )
         self._save()
 
     def _save(self) -> None:
@@ -106,10 +110,13 @@ class CheckpointWriter:
                 if excuse.node is None and excuse.reason not in settled.reasons:
                     excuse.begin = max(excuse.begin, settled.time_s)
         exits = find_unexplained_exits(settled.exits, excuses)
-        check = check_exits(exits, observations.exit_policy, observations.fatal_log_patterns, excuses)
+        checks = {
+            EXITS: check_exits(exits, observations.exit_policy, observations.fatal_log_patterns, excuses),
+            LOGS: check_log_patterns(observations.fatal_log_patterns, settled.fetched_logs, excuses),
+        }
         results = replace(
             self._first.results,
-            checks={EXITS: check} if check.verdict is Verdict.INVALID else {},
+            checks={name: check for name, check in checks.items() if check.verdict is Verdict.INVALID},
             exits=exit_rows(exits, observations.exit_policy),
             excuses=excuses,
             lists_wrong_clocks=True,
@@ -117,5 +124,5 @@ class CheckpointWriter:
             began_ns=observations.began_ns,
             system_version=observations.system_version,
         )
-        sizes = settled.logs.sizes if settled.logs else {}
-        return replace(self._first, results=self._hide(results), log_sizes=sizes if self._is_ending else None)
+        sizes = settled.log_sizes if self._is_ending else None
+        return replace(self._first, results=self._hide(results), log_sizes=sizes)

@@ -6,7 +6,7 @@ import json
 import os
 import shutil
 import signal
-import tarfile
+import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -51,8 +51,7 @@ def test_a_violation_counts_beside_its_repeat_wherever_the_campaign_goes(splitbr
     assert (code, [run["verdict"] for run in summary(out)["runs"]]) == (1, ["invalid", "valid"])
     assert "987654321" in (campaign / "report.html").read_text()
     assert splitbrain("merge", campaign, campaign, "--store", "merged")[0] == 1
-    with tarfile.open("runs.tgz") as archive:
-        archive.extractall("download", filter="data")
+    subprocess.run(["tar", "-xzf", "runs.tgz", "--one-top-level=download"], check=True, timeout=DEADLINE_S)
     for store in ("store", "merged", "download/store"):
         assert splitbrain("gate", "campaign", "--store", store)[0] == 1
         assert splitbrain("gate", "campaign", "--store", store, "--baseline", "known.json")[0] == 0
