@@ -155,8 +155,10 @@ def begin(tmp_path, monkeypatch):
     def begin(*words, bug=None):
         if bug:
             Path("bug").write_text(bug)
-        processes.append(started(*words, *REAL))
-        wait_until(lambda: count_events(tmp_path) and not Path("bug").exists())
+        # A killed run would leave its bridge in the namespace of these tests.
+        processes.append(started(*words, *REAL, SPLITBRAIN_NAMESPACE=""))
+        wait_until(lambda: processes[-1].poll() is not None or (count_events(tmp_path) and not Path("bug").exists()))
+        assert processes[-1].poll() is None, processes[-1].communicate()
         count = count_events(tmp_path)
         wait_until(lambda: count_events(tmp_path) > count + (400 if bug else 20))
         return processes[-1]

@@ -28,10 +28,13 @@ OUTPUTS = {
     "history.html": ("report", "history.jsonl"),
     "graph.svg": ("check", "history.jsonl", "--graph", "graph.svg"),
 }
+IMAGES = ("failure-1.png", "picture")
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("name", OUTPUTS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.slow] if name in IMAGES else []) for name in OUTPUTS]
+)
 def test_only_an_earlier_output_is_replaced(splitbrain, campaign_of, name):
     Path("history.jsonl").symlink_to(campaign_of(*FAILING) / f"000-{SEEN_BROKEN}" / "history.jsonl")
     path, neighbour = Path(name), Path(f"{name}.new")
