@@ -22,7 +22,7 @@ from splitbrain.harness.campaign.stopped import check_stopped_runs
 from splitbrain.harness.campaign.summary import Summary, summarise
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.explore.memory import merge_sweeps, read_sweeps
-from splitbrain.harness.store import save, stamp, sync
+from splitbrain.harness.store import STAMP, save, stamp, sync
 from splitbrain.harness.stored_runs.row import OUTCOMES_BY_SEVERITY, Row
 from splitbrain.harness.stored_runs.verification import RunRecord
 
@@ -93,11 +93,21 @@ def remove_abandoned_drafts(store: Path) -> None:
 def find_abandoned_drafts(store: Path) -> Iterator[Path]:
     """Yield the hidden directories of merges that are no longer running."""
     for path in store.glob(f"{_DRAFT_PREFIX}*"):
-        if re.fullmatch("[0-9a-f]{16}", path.name.removeprefix(_DRAFT_PREFIX)) and not path.is_symlink():
+        if _is_draft(path):
             with suppress(UsageError):
                 with CampaignDirectory(store, path).hold_lock():
                     pass
                 yield path
+
+
+def _is_draft(path: Path) -> bool:
+    """Return whether the directory is named like a draft, and holds nothing but its lock and a campaign."""
+    if not re.fullmatch("[0-9a-f]{16}", path.name.removeprefix(_DRAFT_PREFIX)) or path.is_symlink():
+        return False
+    with suppress(OSError):
+        names = os.listdir(path)
+        return not names or ("lock" in names and all(re.fullmatch(rf"lock|.+-{STAMP}", name) for name in names))
+    return False
 
 
 @contextmanager

@@ -21,6 +21,7 @@ from splitbrain.harness import outputs, store
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN
 from splitbrain.harness.run.files.nodes import list_node_files
 from splitbrain.harness.shrink import summary as shrink
+from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.run import SavedTest, read_json, read_results, read_test
 from splitbrain.harness.systems import can_simulate
 
@@ -154,7 +155,17 @@ def _is_run(directory: Path) -> bool:
     if not re.fullmatch(_JOB_DIRECTORY, directory.name):
         return False
     names = set(os.listdir(directory))  # empty if a process was killed while it created or deleted the run
-    return not names or not names.isdisjoint(("job.json", f"job.json{store.TEMPORARY}", "row.json", store.DEFINITION))
+    return names <= {f"job.json{store.TEMPORARY}"} or has_assignment(directory) or has_definition(directory)
+
+
+def has_assignment(directory: Path) -> bool:
+    """Return whether the directory has a `job.json` that a campaign wrote."""
+    return read_json(directory / "job.json", Assignment) is not None
+
+
+def has_definition(directory: Path) -> bool:
+    """Return whether the directory has a `test.json` that a run wrote."""
+    return read_test(directory).seed is not None
 
 
 def _scan_directory(directory: Path) -> dict[str, os.DirEntry[str]]:

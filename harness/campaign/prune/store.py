@@ -43,6 +43,8 @@ from splitbrain.harness.campaign.prune.files import (
     append_directory_if_emptied,
     delete,
     delete_campaign,
+    has_assignment,
+    has_definition,
     list_campaign_files,
     list_run_files,
 )
@@ -53,7 +55,6 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, LINKS, RESULTS, STAMP, Say, is_link_name
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.row import Outcome, Row
-from splitbrain.harness.stored_runs.run import read_test
 from splitbrain.harness.stored_runs.verification import read_run_row
 
 _DAY_S = 86400.0
@@ -425,13 +426,13 @@ def _finish_deletions(store: Path) -> None:
                 delete_campaign(path)
             elif re.fullmatch(_LEGACY_DELETION_PATTERN, path.name):
                 delete(list_campaign_files(path))
-                delete(append_directory_if_emptied(path, list_run_files(path)))
+                delete(append_directory_if_emptied(path, list_run_files(path) if has_definition(path) else []))
 
 
 def _find_campaigns(store: Path) -> Iterator[_Candidate]:
     """Yield the store's campaigns, oldest first. Directories that are only named like a campaign are skipped."""
     directories = [entry for entry in scan_store(store) if not entry.campaign.path.is_symlink()]
-    genuine = [entry for entry in directories if not entry.is_damaged or any(entry.campaign.path.glob("*/job.json"))]
+    genuine = [entry for entry in directories if not entry.is_damaged or _has_runs(entry.campaign.path)]
     last = {entry.plan: entry for entry in genuine}
     for entry in genuine:
         is_last = entry is last[entry.plan]
@@ -439,11 +440,15 @@ def _find_campaigns(store: Path) -> Iterator[_Candidate]:
         yield _Candidate(entry.campaign.path, entry.began, entry, is_last, earlier)
 
 
+def _has_runs(campaign: Path) -> bool:
+    return any(map(has_assignment, campaign.glob("*")))
+
+
 def _find_standalone_runs(store: Path, now: float) -> Iterator[_Candidate]:
     """Yield the runs of `splitbrain run` that have ended, or have written nothing for a day."""
     for run in store.glob("[!.]*/*T*Z*"):
         has_run_name = re.fullmatch(rf"{STAMP}(-\d+)?", run.name) and not is_link_name(run.parent.name)
-        if has_run_name and run.resolve() == run and read_test(run).seed is not None:
+        if has_run_name and run.resolve() == run and has_definition(run):
             mtimes = [(run / name).stat().st_mtime for name in (DEFINITION, HISTORY) if (run / name).exists()]
             if any((run / name).exists() for name in (RESULTS, INTERRUPTED)) or max(mtimes) < now - _DAY_S:
                 yield _Candidate(run, mtimes[0])

@@ -137,9 +137,11 @@ def test_a_campaign_that_ends_early_has_an_archive_of_its_runs_so_far(splitbrain
 def test_a_failure_to_write_it_changes_no_verdict(splitbrain, campaign_of, monkeypatch, tmp_path):
     monkeypatch.setenv("GITHUB_ACTIONS", "true")
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(tmp_path / "summary.md"))
-    Path("runs.tar.gz").write_text("of last night")
-    Path("runs.tar.gz.new").mkdir()
-    code, _, err = splitbrain("gate", campaign_of(*SHORT, "--seeds", "1..1"), "--archive", "runs.tar.gz")
+    words = ("gate", campaign_of(*SHORT, "--seeds", "1..1"), "--archive", "runs.tar.gz")
+    splitbrain(*words)
+    (tmp_path / "summary.md").unlink()
+    monkeypatch.setattr("splitbrain.harness.campaign.tarball.open_output", lambda path: open(path / "absent", "xb"))  # noqa: SIM115
+    code, _, err = splitbrain(*words)
     assert (code, "splitbrain: --archive runs.tar.gz" in err) == (0, True)
     assert not Path("runs.tar.gz").exists()
     assert "runs.tar.gz" not in (tmp_path / "summary.md").read_text()

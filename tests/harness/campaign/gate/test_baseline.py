@@ -41,6 +41,7 @@ def accept(tmp_path):
     """A function: the baseline of these runs, written to a file and read again."""
 
     def written(*accepted, before=baseline.EMPTY_BASELINE):
+        (tmp_path / "known.json").unlink(missing_ok=True)
         baseline.write_baseline(tmp_path / "known.json", accepted, before)
         return baseline.read_baseline(tmp_path / "known.json")
 

@@ -98,6 +98,18 @@ def wait_for_held_runs(directory: Path, campaign: subprocess.Popen[str]) -> None
 
 
 @pytest.mark.slow
+def test_a_stopped_campaign_collects_the_histories_of_its_workers(cluster, tmp_path):
+    with hold_runs(tmp_path) as options:
+        process = started("campaign", *options, "--engine", "dask", "--scheduler", cluster[0])
+        wait_for_held_runs(tmp_path, process)
+        process.terminate()
+        _, err = process.communicate(timeout=DEADLINE_S)
+    assert process.returncode == 130, err
+    runs = [history.parent for history in tmp_path.glob("dask/*/0*/history.jsonl")]
+    assert [load_row(run).verdict for run in runs] == ["interrupted"] * 2
+
+
+@pytest.mark.slow
 def test_a_worker_that_is_killed_changes_no_verdict(cluster, tmp_path):
     address, (_, *workers) = cluster
     addresses = re.findall(r"Start worker at: +(\S+)", (tmp_path / "dask.log").read_text())

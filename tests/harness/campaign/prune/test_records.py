@@ -59,11 +59,23 @@ def test_a_plan_keeps_the_last_record_of_a_failure_and_all_that_is_not_its_own(s
     assert not single.exists()
 
 
-def test_a_directory_that_is_only_named_like_a_run_is_not_pruned(splitbrain):
-    mine = Path("store/experiments/19700101T000000.000Z")
-    mine.mkdir(parents=True)
-    for name in ("test.json", "results.json"):
-        (mine / name).write_text('{"mine": true}')
-        os.utime(mine / name, (0, 0))
+@pytest.mark.parametrize(
+    "name",
+    [
+        "experiments/19700101T000000.000Z",
+        "night-19700101T000000.000Z/123-45",
+        "mine-19700101T000000.000Z/123-45",
+        ".merging-0123456789abcdef",
+        ".pruned-0123456789abcdef",
+    ],
+)
+def test_a_directory_with_only_the_names_of_our_files_is_not_pruned(splitbrain, add, name):
+    add(VALID, 1)
+    add(VALID, 2)
+    files = [Path("store", name, file) for file in ("test.json", "results.json", "job.json", "row.json")]
+    files[0].parent.mkdir(parents=True)
+    for file in files:
+        file.write_text('{"mine": true}')
+        os.utime(file, (0, 0))
     assert splitbrain("prune", "--days", 1)[0] == 0
-    assert sorted(os.listdir(mine)) == ["results.json", "test.json"]
+    assert all(file.exists() for file in files)
