@@ -55,12 +55,17 @@ def is_output(path: Path, kind: str) -> bool:
     return False
 
 
-def require_replaceable(path: Path, kind: str, flag: str) -> None:
-    """Raise `UsageError` if writing to the path would destroy anything but an earlier output of this kind.
+def is_replaceable(path: Path, kind: str) -> bool:
+    """Return whether writing to the path would destroy nothing but an earlier output of this kind.
 
     An empty file, such as `mktemp` makes, has nothing to lose. Nor has a device, such as /dev/stdout.
     """
-    if os.path.isfile(path) and path.stat().st_size and not is_output(path.resolve(), kind):
+    return not os.path.isfile(path) or not path.stat().st_size or is_output(path.resolve(), kind)
+
+
+def require_replaceable(path: Path, kind: str, flag: str) -> None:
+    """Raise `UsageError` unless the path `is_replaceable`. `flag` is the option that names it."""
+    if not is_replaceable(path, kind):
         raise UsageError(f"{flag}: {path} is not an earlier output of this command; remove it, or name another path")
 
 

@@ -22,7 +22,7 @@ from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag, StoreFlag
 from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.outputs import find_kind, is_output, open_output, require_replaceable
+from splitbrain.harness.outputs import find_kind, is_replaceable, open_output, require_replaceable
 from splitbrain.harness.safety.escape import shell
 
 if TYPE_CHECKING:
@@ -259,7 +259,11 @@ class GateRunner:
         for name in names:
             pattern = re.escape(name).replace("1", r"\d+")
             for path in to.glob("*"):
-                if re.fullmatch(pattern, path.name) and is_output(path, _find_report_kind(name)):
+                if (
+                    re.fullmatch(pattern, path.name)
+                    and path.is_file()
+                    and is_replaceable(path, _find_report_kind(name))
+                ):
                     self._terminal.best_effort(str(path), path.unlink)
 
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> GateResult:

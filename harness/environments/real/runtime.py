@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted
+from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError
 from splitbrain.harness.nodes.runtime import Future, Origin, Runtime
 
 T = TypeVar("T")
@@ -25,6 +25,11 @@ _GRACE_S = 4.0
 def boot_id() -> str:
     """Return the id of this boot of the machine, which also identifies its monotonic clock."""
     return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+
+
+def _may_follow_from_stop(error: BaseException | None) -> bool:
+    """Return whether a signal to the agents and the nodes can explain the error, if any. A bug must not be hidden."""
+    return error is None or isinstance(error, EnvironmentFailure | UsageError | OSError)
 
 
 class AsyncioRuntime(Runtime):
@@ -89,14 +94,13 @@ class AsyncioRuntime(Runtime):
             await asyncio.wait([task, grace_task], return_when=asyncio.FIRST_COMPLETED)
             if not task.done():
                 raise Interrupted(f"the teardown was cut short: {await self._describe_leftovers()}")
-            if interrupted and not task.cancelled():
-                # The signal came during the teardown, or has made that fail, since it has also ended a node's agent.
-                raise KeyboardInterrupt(interrupted[0].name) from task.exception()
+            if interrupted and not task.cancelled() and _may_follow_from_stop(task.exception()):
+                raise KeyboardInterrupt(interrupted[0].name)
             return await task
         except asyncio.CancelledError:
             self._cancel_main()
             await asyncio.wait([task])
-            if interrupted:
+            if interrupted and _may_follow_from_stop(self._task_error):
                 raise KeyboardInterrupt(interrupted[0].name) from None
             if self._task_error is not None:
                 raise self._task_error from None

@@ -89,7 +89,8 @@ def test_what_is_left_of_it_is_the_test_that_it_was(splitbrain, shards):
     plan = shards[0].parent / "old.toml"
     plan.write_text(PLAN)
     code, out, _ = splitbrain("campaign", plan, "--shard", "1/2", "--resume", "--store", shards[0].parent, "--json")
-    assert (summary(out)["missing"], sum(summary(out)["counts"].values())) == ([], 4)
+    assert (summary(out)["missing"], sum(summary(out)["counts"].values())) == ([], 5)
+    assert json.loads((shards[0] / "001-5" / "row.json").read_text())["verdict"] == "invalid", "as its history shows"
     assert json.loads((shards[0] / "001-5.2" / "test.json").read_text())["workload"] == "cas-register"
     plan.write_text(PLAN.replace('["register"]', '["set"]'))
     code, _, err = splitbrain("campaign", plan, "--shard", "1/2", "--resume", "--store", shards[0].parent)

@@ -127,7 +127,7 @@ IMPOSSIBLE = {
 @pytest.mark.parametrize("name", IMPOSSIBLE)
 def test_an_impossible_answer_is_found_beside_an_open_operation(name):
     events = calls(*IMPOSSIBLE[name])
-    pending = msgspec.structs.replace(events[0], index=len(events), time=len(events), process=9)
+    pending = msgspec.structs.replace(events[0], index=len(events), time=len(events), process=9, key=2)
     assert check(WORKLOADS[name](), [*events, pending]).verdict is Verdict.INVALID
 
 

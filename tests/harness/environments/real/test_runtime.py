@@ -99,6 +99,18 @@ def test_what_breaks_after_a_signal_does_not_cut_short_the_tidying_up(runtime):
     assert tidied == ["main"]
 
 
+def test_a_teardown_that_fails_after_a_signal_is_still_an_interruption(runtime):
+    async def main():
+        os.kill(os.getpid(), signal.SIGINT)
+        try:
+            await runtime.sleep(FOR_EVER_S)
+        finally:
+            raise ConnectionResetError("the signal has ended the agent too")
+
+    with pytest.raises(KeyboardInterrupt):
+        runtime.run(main)
+
+
 def test_an_exception_of_a_timer_ends_the_run(runtime):
     async def main():
         runtime.call_at(runtime.now_ns(), lambda: {}["missing"])
