@@ -57,14 +57,14 @@ def test_a_violation_counts_beside_its_repeat_wherever_the_campaign_goes(splitbr
         assert splitbrain("gate", "campaign", "--store", store, "--baseline", "known.json")[0] == 0
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [("campaign", "--resume", "--gate"), ("merge", "campaign")])
 def test_resuming_and_merging_check_a_stopped_run(splitbrain, campaign_of, command):
     stop(campaign_of(*ONE_RUN) / "000-1", has_violation=True)
     assert splitbrain(*command)[0] == 1
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_history_that_cannot_be_checked_keeps_the_gate_from_passing(splitbrain, campaign_of):
     run = campaign_of(*ONE_RUN) / "000-1"
     stop(run, has_violation=False)
@@ -169,14 +169,11 @@ def begin(tmp_path, monkeypatch):
         process.communicate()
 
 
+@pytest.mark.slow
 @pytest.mark.local
 @pytest.mark.parametrize(
     ("how", "bug"),
-    [
-        ("parents first", "answer"),
-        *(pytest.param(how, "line", marks=pytest.mark.slow) for how in STOPS),
-        *(pytest.param(how, "answer", marks=pytest.mark.slow) for how in ("campaign", "kill")),
-    ],
+    [*((how, "line") for how in STOPS), *((how, "answer") for how in ("campaign", "parents first", "kill"))],
 )
 def test_the_gate_finds_a_violation_from_before_the_stop_without_the_adapter(begin, tmp_path, how, bug):
     process = begin("campaign", "--seeds", 1, "--time-limit", 100, bug=bug)

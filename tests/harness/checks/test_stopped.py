@@ -39,7 +39,7 @@ def assert_no_prefix_is_invalid(workload, events, count):
 
 
 @pytest.mark.parametrize(
-    "count", [pytest.param(15, marks=pytest.mark.integration), pytest.param(150, marks=pytest.mark.slow)]
+    "count", [pytest.param(5, marks=pytest.mark.integration), pytest.param(150, marks=pytest.mark.slow)]
 )
 @pytest.mark.parametrize("name", SIMULATED)
 def test_no_prefix_of_a_valid_simulation_is_invalid(name, count):

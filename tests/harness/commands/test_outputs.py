@@ -51,6 +51,7 @@ def test_only_an_earlier_output_is_replaced(splitbrain, campaign_of, name):
     assert neighbour.read_text() == '{"mine": 1}'
 
 
+@pytest.mark.integration
 def test_a_users_own_archive_of_the_store_is_not_replaced(splitbrain, campaign_of):
     campaign_of(*FAILING)
     with tarfile.open("runs.tgz", "w:gz") as archive:
@@ -58,6 +59,7 @@ def test_a_users_own_archive_of_the_store_is_not_replaced(splitbrain, campaign_o
     assert splitbrain(*OUTPUTS["runs.tgz"])[0] == 254
 
 
+@pytest.mark.integration
 def test_the_archive_of_a_campaign_with_a_long_name_is_recognised(splitbrain, campaign_of):
     campaign = campaign_of(*FAILING)
     renamed = campaign.rename(campaign.with_name("n" * 120))

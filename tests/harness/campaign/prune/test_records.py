@@ -59,6 +59,7 @@ def test_a_plan_keeps_the_last_record_of_a_failure_and_all_that_is_not_its_own(s
     assert not single.exists()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "name",
     [
