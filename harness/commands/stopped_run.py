@@ -22,12 +22,15 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.replay.trust import with_code
 from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.hiding import find_option_secrets
 from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.safety.variables import Occurrence
 from splitbrain.harness.store import CHECKPOINT, INTERRUPTED, SECRET_PLACES, RunDirectory, save, sync
 from splitbrain.harness.stored_runs.artefact import build_artefact
+from splitbrain.harness.stored_runs.occurrences import find_occurrences
 from splitbrain.harness.stored_runs.run import read_events, read_json
 from splitbrain.harness.stored_runs.secrets import read_secrets
+from splitbrain.harness.systems.values import gather_imaginary_values
 
 
 def check_run(run: Path, ending: str, system: str, workload: str) -> None:
@@ -35,7 +38,7 @@ def check_run(run: Path, ending: str, system: str, workload: str) -> None:
     directory = RunDirectory(run.parents[1], run)
     recorded = untrusted.load(directory.definition, Test)
     if os.path.lexists(run / CHECKPOINT):
-        test = with_code(recorded, recorded.system, workload)  # the checkpoint stands in for the adapter
+        test = with_code(recorded, system or recorded.system, workload)  # the checkpoint stands in for the adapter
         checkpoint = untrusted.load(run / CHECKPOINT, Checkpoint)
     else:
         test = with_code(recorded, system, workload)
@@ -47,6 +50,8 @@ def check_run(run: Path, ending: str, system: str, workload: str) -> None:
     results = judge_stopped_run(test, checkpoint, events, run)
     if results is None:
         return
+    if not (run / INTERRUPTED).exists():
+        _note_secrets(test, run, has_adapter=bool(system))
     places = read_json(run / SECRET_PLACES, list[Occurrence])
     results = replace(read_secrets(run).hide_in(results), stopped=ending, variables=places or UNSET)
     save(directory.artefact, build_artefact(recorded, results, events))
@@ -54,6 +59,14 @@ def check_run(run: Path, ending: str, system: str, workload: str) -> None:
     sync(directory.results)
     if (run / INTERRUPTED).exists():  # the page quotes logs, whose secrets a killed run could not note
         write_page(directory, Terminal())
+
+
+def _note_secrets(test: Test, run: Path, has_adapter: bool) -> None:
+    """Note where the files of a killed run have secrets, as far as this shell and the adapter still tell."""
+    values = gather_imaginary_values(test.system_class) if has_adapter else []
+    secrets = find_option_secrets(test.client or None, test.tuning, tuple(values))
+    if places := find_occurrences(run, secrets.values):
+        save(run / SECRET_PLACES, places)
 
 
 if __name__ == "__main__":

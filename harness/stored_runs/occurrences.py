@@ -2,7 +2,7 @@
 
 A report may be written on another machine than its run, with other variables. The run stores only places, and no value.
 
-A run that was killed with SIGKILL has noted no places.
+A run that was killed with SIGKILL has noted no places, unless a campaign has found a violation in it later.
 """
 
 from __future__ import annotations
