@@ -80,7 +80,9 @@ def engine_of(name: str, jobs: int, stack: ExitStack) -> Executor:
     return dask.connect(cluster.scheduler_address, keep_all_files=False, say=lambda notice: None)
 
 
-def nothing(assignment: Assignment, limits: RunLimits, keep_all: bool, sweeps: bytes, code: object) -> bytes:
+def nothing(
+    assignment: Assignment, limits: RunLimits, keep_all: bool, sweeps: bytes, code: object, owner: str
+) -> bytes:
     """What a worker gives back of a run, without having made one; as large as a valid run's results are."""
     from splitbrain.harness.campaign.pools.dask import RemoteRun, pack_run
 

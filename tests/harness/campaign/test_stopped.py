@@ -187,6 +187,21 @@ def test_the_gate_finds_a_violation_from_before_the_stop_without_the_adapter(beg
     assert signature.checker == {"answer": "linearizable", "line": "log-patterns"}[bug]
 
 
+@pytest.mark.slow
+@pytest.mark.local
+def test_a_resumed_campaign_hides_the_secrets_of_a_run_that_was_killed(begin, tmp_path):
+    process = begin("campaign", "--seeds", 1, "--time-limit", 8, bug="secret")
+    STOPS["kill"](list_tree(process.pid))
+    process.communicate(timeout=DEADLINE_S)
+    reports = ("--gate", "--report", "junit,markdown,html,json", "--to", "report")
+    resumed = started("campaign", "--resume", "--system", TOY, *reports)
+    printed = "".join(resumed.communicate(timeout=DEADLINE_S))
+    assert resumed.returncode == 1, printed
+    published = [*tmp_path.glob("report/*"), *tmp_path.glob("store/*/*/row.json")]
+    text = printed + "".join(path.read_text() for path in published)
+    assert ("$PASSWORD" in text, "Zq7" in text) == (True, False)
+
+
 @pytest.mark.local
 @pytest.mark.parametrize("how", ["children first", pytest.param("parents first", marks=pytest.mark.slow)])
 def test_what_a_service_manager_causes_is_no_result(begin, tmp_path, how):

@@ -26,6 +26,8 @@ class Handler(socketserver.StreamRequestHandler):
                 if not value and len(state) > 1 and os.path.exists(bug):
                     if open(bug).read() == "answer":
                         reply = 987654321
+                    elif open(bug).read() == "secret":
+                        reply = open("kv.conf").read().split()[-1]
                     else:
                         print("FATAL: a checksum is wrong", flush=True)
                     os.remove(bug)
@@ -63,7 +65,7 @@ class StoppingStore(System):
     helpers = {"s3": Helper(["python3", "-m", "http.server", "9000"], port=9000)}  # noqa: RUF012
 
     def files(self, node, nodes):
-        return {"server.py": SERVER}
+        return {"server.py": SERVER, "kv.conf": "password = Zq7-file-7391"}
 
     def command(self, node, nodes):
         return [node.python, "-S", "server.py", str(node.port), os.environ["TOY_BUG"]]
