@@ -39,6 +39,7 @@ from splitbrain.harness.definition.variation import follows_from_seed
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nodes.variables import omit_basic
 from splitbrain.harness.replay.plan import look_for_failure
 from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.report.regression import (
@@ -58,7 +59,13 @@ from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
-from splitbrain.harness.stored_runs.run import attach_ledger, load_results, read_events, read_isolation_level
+from splitbrain.harness.stored_runs.run import (
+    attach_ledger,
+    load_results,
+    read_events,
+    read_isolation_level,
+    read_results,
+)
 from splitbrain.harness.stored_runs.secrets import read_secrets
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.workloads import WORKLOADS
@@ -197,6 +204,8 @@ def _export_test(
     """Write a test that repeats the simulation, starts the system, or only checks the history. Raises `UsageError`."""
     hints = []
     run = path if path.is_dir() else path.parent
+    results = read_results(run)
+    variables = omit_basic(results.passed_variables or ()) if results else []
     recorded = validate_test(artefact.definition)
     if hosts is not None and (recorded.environment == SimEnvironment.name or not live):
         raise UsageError("--hosts: only with --live, for a run on ssh or attach; leave it out")
@@ -204,13 +213,13 @@ def _export_test(
         artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, system, workload))
         artefact = _make_repeatable(artefact)
         artefact = msgspec.structs.replace(artefact, definition=_remove_secrets(artefact.definition, run))
-        text = render_simulated_test(artefact, target.parent)
+        text = render_simulated_test(artefact, target.parent, variables)
     elif live:
         confirmed = with_code(recorded, system, workload)
         confirmed = with_hosts(confirmed, None, hosts)
         confirmed = with_sensitive_settings(confirmed, None, settings)
         test = _remove_secrets(_build_live_test(artefact, confirmed, path), run)
-        text = render_live_test(test, artefact.failure, target.parent)
+        text = render_live_test(test, artefact.failure, target.parent, variables)
     else:
         artefact = msgspec.structs.replace(
             artefact, definition=with_code(recorded, system or recorded.system, workload)

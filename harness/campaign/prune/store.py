@@ -52,9 +52,10 @@ from splitbrain.harness.campaign.prune.records import find_only_records
 from splitbrain.harness.campaign.prune.retention import list_surplus_files, reduce_run
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, LINKS, RESULTS, STAMP, Say, is_link_name
+from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, LINKS, RESULTS, STAMP, Say
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.row import Outcome, Row
+from splitbrain.harness.stored_runs.run import read_test_name
 from splitbrain.harness.stored_runs.verification import read_run_row
 
 _DAY_S = 86400.0
@@ -430,11 +431,16 @@ def _finish_deletions(store: Path) -> None:
 
 
 def _find_campaigns(store: Path) -> Iterator[_Candidate]:
-    """Yield the store's campaigns, oldest first. Directories that are only named like a campaign are skipped."""
+    """Yield the store's campaigns, oldest first. Directories that are only named like a campaign are skipped.
+
+    So is a campaign that the user has copied or moved to a name of their own.
+    """
     directories = [entry for entry in scan_store(store) if not entry.campaign.path.is_symlink()]
     genuine = [entry for entry in directories if not entry.is_damaged or _has_runs(entry.campaign.path)]
     last = {entry.plan: entry for entry in genuine}
     for entry in genuine:
+        if not re.fullmatch(rf"{re.escape(entry.plan)}-{STAMP}", entry.campaign.name):
+            continue
         is_last = entry is last[entry.plan]
         earlier = [other.campaign.path for other in genuine if other.plan == entry.plan][:-1] if is_last else []
         yield _Candidate(entry.campaign.path, entry.began, entry, is_last, earlier)
@@ -447,8 +453,9 @@ def _has_runs(campaign: Path) -> bool:
 def _find_standalone_runs(store: Path, now: float) -> Iterator[_Candidate]:
     """Yield the runs of `splitbrain run` that have ended, or have written nothing for a day."""
     for run in store.glob("[!.]*/*T*Z*"):
-        has_run_name = re.fullmatch(rf"{STAMP}(-\d+)?", run.name) and not is_link_name(run.parent.name)
-        if has_run_name and run.resolve() == run and has_definition(run):
+        is_run = re.fullmatch(rf"{STAMP}(-\d+)?", run.name) and run.resolve() == run and has_definition(run)
+        # A run in any other folder was put there by the user.
+        if is_run and run.parent.name.removesuffix("-shrunk") == read_test_name(run):
             mtimes = [(run / name).stat().st_mtime for name in (DEFINITION, HISTORY) if (run / name).exists()]
             if any((run / name).exists() for name in (RESULTS, INTERRUPTED)) or max(mtimes) < now - _DAY_S:
                 yield _Candidate(run, mtimes[0])

@@ -148,6 +148,8 @@ def test_a_replay_takes_the_value_from_the_environment(splitbrain):
     assert splitbrain("run", *system, *options, "--tuning", "token=Zq7-setting-7391")[0] == 1
     assert json.loads(Path("run/artefact.json").read_text())["definition"]["tuning"] == "token={env:SETTING}"
     assert splitbrain("replay", "run", *system)[0] == 1
+    assert splitbrain("export", "run", *system, "--pytest", "test_kv.py")[0] == 0
+    assert MARK not in Path("test_kv.py").read_text()
     del os.environ["SETTING"]
     code, _, error = splitbrain("replay", "run", *system)
     assert (code, "SETTING" in error) == (254, True)

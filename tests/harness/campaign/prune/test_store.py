@@ -372,3 +372,15 @@ def test_mistakes_are_refused_in_one_line(splitbrain, words, said):
     code, out, err = splitbrain("prune", *words.split())
     assert (code, out, err.count("\n")) == (254, "", 1)
     assert said in err
+
+
+@pytest.mark.parametrize("plan", [None, "night"])
+def test_what_the_user_has_copied_to_a_name_of_their_own_stays(night, store, plan):
+    old = night(40)
+    night(1)
+    copies = [shutil.copytree(old, store / name) for name in ("keep-this", f"{old.name}.bak")]
+    copies.append(shutil.copytree(old / "000-1", store / "saved" / stamp(), ignore=shutil.ignore_patterns(*OF_A_JOB)))
+    before = [files(copy) for copy in copies]
+    prune_store(store, StoreBudget(days=1e-9, disk_mb=1e-6), time.time() + DAY_S, print, plan=plan)
+    assert not old.exists()
+    assert [files(copy) for copy in copies] == before
