@@ -95,7 +95,7 @@ def _describe_campaign(history: CampaignHistory, plan: str) -> str:
     began = datetime.fromtimestamp(history.completeness.definition.began).strftime("%Y-%m-%d %H:%M")
     state = "" if history.completeness.planned.finished else " It has not ended yet."
     tested = ", ".join(dict.fromkeys(cell.tested for cell in history.completeness.definition.cells))
-    runs = f"{len(rows)} of {history.completeness.planned.runs} runs"
+    runs = f"{sum(row.completes_job for row in rows)} of {history.completeness.planned.runs} runs"
     return f"Tested: {tested}. {describe_versions(rows)} Plan {plan}, begun {began}, {runs}.{state}"
 
 

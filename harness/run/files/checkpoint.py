@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
@@ -114,6 +114,7 @@ class CheckpointWriter:
             EXITS: check_exits(exits, observations.exit_policy, observations.fatal_log_patterns, excuses),
             LOGS: check_log_patterns(observations.fatal_log_patterns, settled.fetched_logs, excuses),
         }
+        passed = self._cluster.environment.passed_variables
         results = replace(
             self._first.results,
             checks={name: check for name, check in checks.items() if check.verdict is Verdict.INVALID},
@@ -123,6 +124,7 @@ class CheckpointWriter:
             origin=self._cluster.environment.origin,
             began_ns=observations.began_ns,
             system_version=observations.system_version,
+            passed_variables=UNSET if passed is None else passed,
         )
         sizes = settled.log_sizes if self._is_ending else None
         return replace(self._first, results=self._hide(results), log_sizes=sizes)
