@@ -60,7 +60,8 @@ def test_it_has_the_failed_runs_of_this_campaign_and_only_the_rows_of_valid_runs
 
 
 def test_the_commands_work_after_a_download(splitbrain, campaign, monkeypatch, tmp_path):
-    assert splitbrain("shrink", campaign / INVALID, "--directory", campaign / INVALID / "shrunk", "--budget", 1)[0] == 0
+    # The budget must cover the first simulation, which confirms the failure, also on a slow machine.
+    assert splitbrain("shrink", campaign / INVALID, "--directory", campaign / INVALID / "shrunk", "--budget", 5)[0] == 0
     monkeypatch.setenv("GITHUB_ACTIONS", "true")
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(tmp_path / "summary.md"))
     decision = summary(splitbrain("gate", campaign, "--json", "--archive", "runs.tar.gz", "--artefact", "night")[1])
