@@ -46,7 +46,7 @@ from splitbrain.checkers.models.validation import (
     require_known_operations,
     wrap_model,
 )
-from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.result import Result, Verdict, lack_operations
 from splitbrain.checkers.violation import ViolationSource
 
 MAX_DIAGNOSED_OPERATIONS = 10_000
@@ -374,7 +374,7 @@ def _state_claim(result: Result, history: History, model: Model) -> Result:
     if result.verdict is not Verdict.VALID:
         return result
     if reason := hooks.explain_vacuity(history):
-        return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, keys=())
+        return lack_operations(replace(result, keys=()), reason)
     if caveat := hooks.find_caveat(history):
         return replace(result, reason=f"{result.reason}; {caveat}")
     return _restate_valid(result, hooks.claim) if hooks.claim else result

@@ -17,7 +17,7 @@ from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.hints import INSERTIONS, as_elements
 from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ, eventual
 from splitbrain.checkers.models.replies.normalize import normalize_history
-from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.result import Result, Verdict, lack_operations
 
 
 class FinalRead(NamedTuple):
@@ -68,10 +68,9 @@ def check_eventually(history: History, model: Model, budget: Budget) -> Result:
         return check(history, model, budget=budget, consistency=EVENTUAL)
     # The other reads may still have returned something that no client wrote.
     result = check(normalize_history(history, model), eventual(model, requires_marks=True), budget=budget)
-    if result.verdict is Verdict.INVALID:
+    if result.verdict is not Verdict.VALID and not result._lacks_operations:
         return result
-    reason = "the run did not come to its final reads, so a loss would go undetected"
-    return Result(verdict=Verdict.UNKNOWN, reason=reason, engine="none", operations=len(history))
+    return lack_operations(result, "the run did not come to its final reads, so a loss would go undetected")
 
 
 def _drop_earlier_reads(history: History, model: Model, final: FinalRead) -> History:
@@ -139,5 +138,5 @@ def _require_final_reads(result: Result, history: History, final: FinalRead) -> 
             continue
         if op.key not in last or last[op.key].call_rank < op.return_rank:
             reason = f"no operation {final.missing_action} after [{op}] had completed, so its loss would go undetected"
-            return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None)
+            return lack_operations(result, reason)
     return result

@@ -13,6 +13,7 @@ from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
 from splitbrain.checkers.violation import Violation
 
 MAX_RULE_LENGTH = 200
+NONE_COMPLETED = "no operation completed"
 
 
 class Verdict(StrEnum):
@@ -118,6 +119,7 @@ class Result:
     schedule: Sequence[int] = field(default=(), repr=False)
     failures: Sequence[Failure] = field(default=(), repr=False)
     _was_unknown: bool = field(default=False, repr=False)
+    _lacks_operations: bool = field(default=False, repr=False)
     _excuses: Sequence[WrongClock] = field(default=(), repr=False)
 
     def __post_init__(self) -> None:
@@ -179,6 +181,21 @@ class Result:
         if self.violation is None:
             return f"{failures}{self.verdict}: {self.reason}"
         return f"{failures}{self.violation.table()}\n{self.verdict}: {self.violation.misfit}"
+
+
+def lack_operations(result: Result, reason: str) -> Result:
+    """Return an unknown result for a history that shows no violation, but is too short to be called valid.
+
+    A missing final read is an example. Unlike after a timeout, nothing that the history does hold is left unchecked.
+    """
+    return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, _lacks_operations=True)
+
+
+def build_empty_result(operations: int) -> Result:
+    """Return the result of a history in which no operation completed."""
+    return Result(
+        verdict=Verdict.UNKNOWN, reason=NONE_COMPLETED, engine="none", operations=operations, _lacks_operations=True
+    )
 
 
 def valid_reason(operations: int, keys: int | None = None) -> str:

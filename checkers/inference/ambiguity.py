@@ -31,7 +31,7 @@ from splitbrain.checkers.inference.results import confirm_results, resolve_names
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.guess import SeveralModelsError
 from splitbrain.checkers.models.properties import PROPERTY_NON_UPDATES
-from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.result import Result, Verdict, build_empty_result
 
 ARITHMETIC_MODELS = ("counter", "bank", "priority-queue", "fenced-lock", "log")
 
@@ -48,7 +48,6 @@ COLLAPSED_TIMES = (
     "the times order nothing, since all operations overlap; export them with all their digits and in one unit, or use "
     "--field start=NAME --field end=NAME for other fields"
 )
-NONE_COMPLETED = "no operation completed"
 NO_UPDATE_WARNING = "no update succeeded, so this history says little about the system"
 
 
@@ -87,7 +86,7 @@ def _run(check: ModelCheck) -> ModelResult:
     except ModelError as error:
         fits_several = isinstance(error, SeveralModelsError) or (check.is_guessed and not history)
         if fits_several and not any(op.status == "ok" for op in history.columns.examples):
-            result = Result(verdict=Verdict.UNKNOWN, reason=NONE_COMPLETED, engine="none", operations=len(history))
+            result = build_empty_result(len(history))
             return ModelResult("", result, ())
         if hint := _suggest_nested_fields(check.loaded) or _suggest_empty_marker(check):
             raise ModelError(f"{error}; {hint}") from error

@@ -26,7 +26,7 @@ from splitbrain.checkers.linearizability.results import combine_results, format_
 from splitbrain.checkers.linearizability.witness import REPLAY_OUT_OF_BUDGET, replay
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.replies.types import ReplySurvey
-from splitbrain.checkers.result import Result, Verdict, valid_reason
+from splitbrain.checkers.result import Result, Verdict, build_empty_result, valid_reason
 from splitbrain.checkers.violation import Violation, ViolationSource
 
 ENGINE = "leases"
@@ -57,9 +57,7 @@ class LeaseCheck(NamedTuple):
         clocks = _list_wrong_clocks(history)
         results = list(self._check_keys(history, clocks, span))
         if not any(op.returned for result in results for op in result.relevant):
-            return Result(
-                verdict=Verdict.UNKNOWN, reason="no operation completed", engine="none", operations=len(history)
-            )
+            return build_empty_result(len(history))
 
         key_count = len(history.columns.keys)
         result = results[0] if key_count == 1 else combine_results(results, key_count, history)

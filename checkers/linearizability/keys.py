@@ -11,7 +11,7 @@ from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.register.erases import adapt_to_erases
 from splitbrain.checkers.linearizability.results import combine_results
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.result import Result, Verdict, build_empty_result
 
 
 def check_keys(history: History, model: Model, engine: str, all_keys: bool, meter: Meter) -> Result:
@@ -21,7 +21,7 @@ def check_keys(history: History, model: Model, engine: str, all_keys: bool, mete
     also unknown if time runs out before an invalid key is found.
     """
     if not has_completed_operation(history, model):
-        return Result(verdict=Verdict.UNKNOWN, reason="no operation completed", engine="none", operations=len(history))
+        return build_empty_result(len(history))
     results: list[Result] = []
     try:
         decisions = KeyDecisions(history, model, engine, meter)

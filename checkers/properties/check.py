@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
+from operator import attrgetter
 from pathlib import PurePath
 from typing import NamedTuple
 
@@ -14,7 +15,7 @@ from splitbrain.checkers.models import Model
 from splitbrain.checkers.properties import eventual, eventual_register, log, total_queue
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
 from splitbrain.checkers.properties.watch import check as watch
-from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.result import NONE_COMPLETED, Result, Verdict
 from splitbrain.checkers.violation import Violation
 
 ENGINE = "properties"
@@ -99,11 +100,11 @@ def check_properties(history: History, model: Model, all_keys: bool) -> Result:
         reason = violation.statement + (f" {count} keys are invalid." if count > 1 else "")
         return result(verdict=Verdict.INVALID, reason=reason, violation=violation, key=violation.key)
     if not any(op.status == "ok" for op in history.columns.examples):
-        return result(verdict=Verdict.UNKNOWN, reason="no operation completed")
+        return result(verdict=Verdict.UNKNOWN, reason=NONE_COMPLETED, _lacks_operations=True)
     if undecided:
-        key, reason = undecided[0]
+        key, reason, lacks_operations = min(undecided, key=attrgetter("lacks_operations"))
         reason = reason if key is None else f"key {format_key(key)}: {reason}"
-        return result(verdict=Verdict.UNKNOWN, reason=one_line(reason))
+        return result(verdict=Verdict.UNKNOWN, reason=one_line(reason), _lacks_operations=lacks_operations)
     return result(verdict=Verdict.VALID, reason=f"{claim} ({size} {pluralize('operation', size)})")
 
 

@@ -143,7 +143,8 @@ def check_final_reads(
         late = [op for op in last if op.f == "read" and op.call_rank > updated]
         final = sorted((op for op in late if op.status == "ok"), key=lambda op: op.call_rank, reverse=True)
         if not final:
-            yield Undecided(key, "there is no final read after the last update, so a loss would go undetected")
+            reason = "there is no final read after the last update, so a loss would go undetected"
+            yield Undecided(key, reason, lacks_operations=True)
             continue
         checked += len(final)
         last_series = _select_last_series(history, final, late, crashed)

@@ -23,10 +23,14 @@ class Contradiction(NamedTuple):
 
 
 class Undecided(NamedTuple):
-    """The history shows neither that the property holds nor that it is violated."""
+    """The history shows neither that the property holds nor that it is violated.
+
+    `lacks_operations` is true if all that it holds was checked, and only further operations could decide.
+    """
 
     key: Key
     reason: str
+    lacks_operations: bool = False
 
 
 class Caveat(NamedTuple):

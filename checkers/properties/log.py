@@ -51,7 +51,7 @@ def _check_logs(history: History, *, has_offsets: bool) -> Iterator[Finding | Ca
     if is_consistent and (cycle := _find_cycle(history, logs)):
         yield cycle
     if not any(log.polls or any(append.status == "ok" for append in log.appends) for log in logs.by_key.values()):
-        yield Undecided(None, "no record was acknowledged or polled")
+        yield Undecided(None, "no record was acknowledged or polled", lacks_operations=True)
     if logs.mixed:
         yield Caveat("no transactions polled each other's records, but isolation was not checked otherwise")
     if any(_has_unpolled_records(log, proofs) for log in logs.by_key.values() if proofs):
@@ -275,7 +275,7 @@ class _LogCheck:
             reason = (
                 f"no poll reached the record of [{operations[acknowledged.index]}], so its loss would go undetected"
             )
-            return Undecided(log.key, reason)
+            return Undecided(log.key, reason, lacks_operations=True)
         return None
 
     def _find_lost_between(self, unpolled: Sequence[Append]) -> Contradiction | None:

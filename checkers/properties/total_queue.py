@@ -66,13 +66,14 @@ def _judge_undelivered(key: Key, undelivered: Sequence[Operation], removals: Seq
     missing = [op for op in undelivered if end is not None and op.return_rank < end.call_rank]
     if end is None or not missing:
         reason = f"no operation found the queue empty after [{undelivered[0]}] had completed, so it may still be there"
-        return Undecided(key, reason)
+        return Undecided(key, reason, lacks_operations=True)
     indeterminate = [op for op in removals if op.status == "info"]
     drain = next((op for op in indeterminate if op.f == DRAIN), None)
     values = format_values(op.value for op in missing)
     if drain is not None or len(missing) <= len(indeterminate):
         taker = drain or indeterminate[0]
-        return Undecided(key, f"no process received {values}, which indeterminate operations such as [{taker}] explain")
+        reason = f"no process received {values}, which indeterminate operations such as [{taker}] explain"
+        return Undecided(key, reason, lacks_operations=True)
     count = len(indeterminate)
     caveat = f", and indeterminate dequeues can have taken only {count}" if count else ""
     sentence = f"process {end.process} emptied the queue, but no process received {values}{caveat}: a lost element"

@@ -22,7 +22,7 @@ from splitbrain.checkers.models.hooks import hooks_of
 from splitbrain.checkers.models.predicate import PREDICATE
 from splitbrain.checkers.models.replies.types import MistypedReply
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, Store
-from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.result import Result, Verdict, lack_operations
 from splitbrain.checkers.transactions.anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.dependencies import Transactions, require_budget
 from splitbrain.checkers.transactions.graph import LevelGraph
@@ -87,7 +87,7 @@ def check_isolation(
     table = transactions.table
     status = memoryview(table.status)
     if not any(status[owner] == OK for owner in memoryview(table.transaction)):
-        return replace(unknown, reason="no transaction succeeded")
+        return lack_operations(unknown, "no transaction succeeded")
     return _LevelChecker(model, transactions, requested, meter).build_result()
 
 

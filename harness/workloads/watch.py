@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import replace as replace_result
 from functools import partial
 from typing import ClassVar
 
@@ -28,7 +27,7 @@ from splitbrain.checkers.history import Event, History, Key, Process
 from splitbrain.checkers.models.properties import FINAL_WATCH, REDELIVERS, SESSION_SCANS, WATCH_POLLS
 from splitbrain.checkers.properties.rows import list_rows
 from splitbrain.checkers.properties.watch.operations import ScanReply, convert_reply
-from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.result import Result, Verdict, lack_operations
 from splitbrain.harness.clients.base import ANSWERS, Client, Definite, HasOptionalMethods
 from splitbrain.harness.generator import (
     EXHAUSTED,
@@ -463,7 +462,7 @@ class Watch(Auditable):
     def check(self, history: History, budget: Budget) -> Result:
         result = check(history, "watch", budget=budget, consistency=self.consistency)
         if result.verdict is Verdict.VALID and (gap := self._find_coverage_gap(history)):
-            return replace_result(result, verdict=Verdict.UNKNOWN, reason=gap)
+            return lack_operations(result, gap)
         return result
 
     def drop_lagging_reads(self, history: History) -> History:

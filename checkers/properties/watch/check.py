@@ -63,9 +63,10 @@ def find_violations(history: History, model: Model) -> Iterator[Finding | Caveat
 
         yield from sorted(log.violations.values(), key=_rank)
         if problem := directory.problem or possible_stall:
-            yield Undecided(key, problem)
+            yield Undecided(key, problem, lacks_operations=not directory.problem)
         elif _is_written_but_never_read(directory):
-            yield Undecided(key, "no scan or watch succeeded, so a lost write would go undetected")
+            reason = "no scan or watch succeeded, so a lost write would go undetected"
+            yield Undecided(key, reason, lacks_operations=True)
 
         if has_watches and _is_only_stored(directory):
             continue
@@ -76,7 +77,8 @@ def find_violations(history: History, model: Model) -> Iterator[Finding | Caveat
     readers = "streams" if has_watches else "scans"
     coverage = f"{readers} covered {covered_count} of {write_count} writes"
     if not covered_count or covered_count < MIN_COVERAGE * write_count:
-        yield Undecided(None, f"{coverage}, too few to tell; at least half must be read before they are compacted")
+        reason = f"{coverage}, too few to tell; at least half must be read before they are compacted"
+        yield Undecided(None, reason, lacks_operations=True)
 
     yield Caveat(coverage)
     if unseen_count:

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, ModelError, Result, Verdict
 from splitbrain.checkers.formats import LoadedHistory
-from splitbrain.checkers.inference.ambiguity import NONE_COMPLETED
 from splitbrain.checkers.inference.check import ModelResult
 from splitbrain.checkers.inference.leases import describe_doubt
 from splitbrain.checkers.models.properties import EVENTUAL, LINEARIZABLE, RELAXATIONS
+from splitbrain.checkers.result import NONE_COMPLETED
 from splitbrain.harness.checks.history import require_result
 from splitbrain.harness.checks.outcome import crashed_check
 from splitbrain.harness.commands.check.flags import CheckOptions
