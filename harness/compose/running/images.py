@@ -8,7 +8,7 @@ import os
 import re
 import shutil
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
@@ -56,7 +56,15 @@ async def ensure_images(engine: DockerEngine, say: Callable[[str], None], projec
     with TemporaryDirectory(prefix="splitbrain-") as scratch:
         plan = _BuildPlan(project, Path(scratch), platform)
         tags = {name: plan.add(name) for name, service in services.items() if "build" in service}
+        suspects = await engine.call("look at the project's images", partial(_find_suspects, plan=plan))
+        for suspect in suspects:
+            plan.add(suspect.builder)
         built = await _build_once(engine, say, project, plan)
+
+    for suspect in suspects:
+        current = built[plan.builds[suspect.builder]["image"]]
+        if suspect.layers != await engine.call("look at an image", partial(_read_layers, image=current)):
+            raise UsageError(f"{project}: {suspect.describe_risk()}")
 
     tags = _share_tags(project, tags)
     images = {}
@@ -69,6 +77,38 @@ async def ensure_images(engine: DockerEngine, say: Callable[[str], None], projec
         except UsageError as error:
             raise UsageError(f"{project}: service {name}: {error}; build it, or correct `image`") from None
     return images
+
+
+class _Suspect(NamedTuple):
+    """The team's image of the service `builder`, which a Dockerfile that cannot be read may name.
+
+    It does no harm if it has the same layers as our build of that service.
+    """
+
+    why_unread: str
+    builder: str
+    tag: str
+    layers: list[str]
+
+    def describe_risk(self) -> str:
+        advice = f"run `docker compose build {self.builder}`, or remove that image"
+        return f"{self.why_unread}, so it may be based on the outdated image {self.tag}; {advice}"
+
+
+def _find_suspects(client: DockerClient, plan: _BuildPlan) -> list[_Suspect]:
+    from docker.errors import NotFound
+
+    suspects = []
+    for name, why_unread in plan.unread.items():
+        for builder, tag in plan.list_team_tags():
+            if plan.is_other_build(name, builder):
+                with suppress(NotFound):
+                    suspects.append(_Suspect(why_unread, builder, tag, _read_layers(client, tag)))
+    return suspects
+
+
+def _read_layers(client: DockerClient, image: str) -> list[str]:
+    return list(client.images.get(image).attrs["RootFS"].get("Layers", ()))
 
 
 def _share_tags(project: Project, tags: Mapping[str, str]) -> dict[str, str]:
@@ -125,6 +165,8 @@ class _BuildPlan:
     def __init__(self, project: Project, scratch: Path, platform: str = "linux/amd64") -> None:
         """`platform` is that of the engine."""
         self.builds: dict[str, Model] = {}
+        self.unread: dict[str, str] = {}
+        """Why the Dockerfile of a service cannot be read, and so keeps any tags of the team."""
         self._project = project
         self._scratch = scratch
         self._platform = platform
@@ -161,7 +203,7 @@ class _BuildPlan:
         file = Path(build["context"], build.get("dockerfile", "Dockerfile"))
         if not os.path.isfile(file):  # the context may be a URL
             if not os.path.isabs(build["context"]):
-                self._warn_of_unread(name, "it is not on this machine")
+                self.unread[name] = f"the Dockerfile of {name} is not on this machine"
             return
 
         # This keeps every byte, whatever the real encoding is.
@@ -176,12 +218,12 @@ class _BuildPlan:
 
     def _rebase_text(self, name: str, text: str, dependents: tuple[str, ...]) -> str:
         """Return the text of the service's Dockerfile with our tags."""
-        if not self._has_other_builds(name):
+        if not any(self.is_other_build(name, builder) for builder, _ in self.list_team_tags()):
             return text
         try:
             return self._replace_images(name, text, partial(self._rebase, dependents=dependents))
         except ValueError as error:  # the builder may still accept it, since `# syntax` can select another language
-            self._warn_of_unread(name, short(str(error), 200))
+            self.unread[name] = f"the Dockerfile of {name} cannot be read ({short(str(error), 200)})"
             return text
 
     def _replace_images(self, name: str, text: str, replace: Callable[[str], str | None]) -> str:
@@ -213,28 +255,26 @@ class _BuildPlan:
         images += re.findall(_FRONTEND, text)
         return [image for image in images if image != "scratch"]
 
-    def _has_other_builds(self, name: str) -> bool:
-        """Return whether the project builds an image on which that of the service could be based."""
+    def is_other_build(self, name: str, builder: str) -> bool:
+        """Return whether `builder` builds an image on which that of the service could be based."""
         services = self._project.all_services
-        return any(other["build"] != services[name]["build"] for other in services.values() if "build" in other)
+        return bool(services[builder]["build"] != services[name]["build"])
 
-    def _warn_of_unread(self, name: str, reason: str) -> None:
-        if self._has_other_builds(name):
-            problem = f"the Dockerfile of {name} cannot be read ({reason})"
-            advice = "if it names another service's image, run `docker compose build` first, or an old image is tested"
-            self._project.warnings.add("project", problem, advice)
-
-    def _rebase(self, image: str, dependents: tuple[str, ...]) -> str | None:
-        """If another service builds the image, even in an inactive profile, add that build and return our tag."""
+    def list_team_tags(self) -> Iterator[tuple[str, str]]:
+        """Yield each service that builds an image, even in an inactive profile, with each of the team's tags."""
         active_first = self._project.services | self._project.all_services
         model = self._project.model | {"services": active_first}
         for name, service in active_first.items():
-            if "build" not in service:
+            if "build" in service:
+                for tag in (name_image(model, name), *service["build"].get("tags", ())):
+                    yield name, tag
+
+    def _rebase(self, image: str, dependents: tuple[str, ...]) -> str | None:
+        """If another service builds the image, add that build and return our tag."""
+        for name, tag in self.list_team_tags():
+            if _normalize(image) != _normalize(tag):
                 continue
-            team_tags = [name_image(model, name), *service["build"].get("tags", ())]
-            if _normalize(image) not in map(_normalize, team_tags):
-                continue
-            is_cycle = _describe_build(service)["image"] in dependents
+            is_cycle = _describe_build(self._project.all_services[name])["image"] in dependents
             if not is_cycle:
                 return self.add(name, dependents)
         return None

@@ -5,8 +5,12 @@ from __future__ import annotations
 import json
 import re
 import secrets
+import subprocess
 import sys
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from threading import Thread
 
 import pytest
 from ruamel.yaml import YAML
@@ -106,6 +110,37 @@ def test_an_image_is_based_on_the_current_source_of_another_service(tmp_path, ba
         assert on_engine(lambda client: client.images.get(tag).id) == old
     finally:
         on_engine(lambda client: client.images.remove(tag))
+
+
+@pytest.mark.rotated
+def test_a_remote_dockerfile_is_refused_while_it_may_name_an_outdated_image(tmp_path):
+    tag = f"team-{secrets.token_hex(4)}:1"
+    (tmp_path / "base").mkdir()
+    (tmp_path / "base/Dockerfile").write_text(f"FROM {find_shell_image()}\nCOPY message /\n")
+    (tmp_path / "Dockerfile").write_text(f"FROM {tag}\n")
+    git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.org", "--git-dir=node.git", "--work-tree=."]
+    for words in ("init --initial-branch=master", "add Dockerfile", "commit --message=first", "update-server-info"):
+        subprocess.run([*git, *words.split()], cwd=tmp_path, check=True, timeout=60)
+
+    def build_base(message):
+        (tmp_path / "base/message").write_text(message)
+        on_engine(lambda client: client.images.build(path=str(tmp_path / "base"), tag=tag, rm=True))
+
+    build_base("old\n")
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)) as files:
+        Thread(target=files.serve_forever).start()
+        try:
+            node = server("cat /message", build=f"http://127.0.0.1:{files.server_port}/node.git")
+            builder = job("true", image=tag, build="base", profiles=["build"])
+            write(tmp_path, {"a": node, "base": builder}, section={"fatal_log_patterns": ["FATAL"]})
+            (tmp_path / "base/message").write_text("FATAL\n")
+            refusal = run(tmp_path, "run", *COMPOSE, *CALM)
+            assert (refusal.returncode, tag in refusal.stderr) == (254, True), refusal.stderr
+            build_base("FATAL\n")
+            assert list_objections(judge(tmp_path, *CALM)) == {"log-patterns": "invalid"}
+        finally:
+            files.shutdown()
+            on_engine(lambda client: client.images.remove(tag))
 
 
 def write_formed(directory, line, section=None, **settings):
