@@ -50,6 +50,7 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.systems.client_settings import refuse_for_client_program
 from splitbrain.harness.systems.helpers import list_helper_names
+from splitbrain.harness.systems.server_settings import refuse_ignored_settings
 from splitbrain.harness.systems.support import declares
 from splitbrain.harness.workloads import WORKLOADS, is_served
 
@@ -196,7 +197,7 @@ def _find_support_problems(test: Test) -> list[str]:
         errors.append(f"--mutant {test.mutant}: {system.name} has {', '.join(system.mutants) or 'none'}")
     try:
         if test.tuning != options.RANDOM_TUNING:
-            test.settings()
+            refuse_ignored_settings(system, test.settings())
         if test.client_command is not None:
             refuse_for_client_program(system, test.settings())
         if workload.has_transactions:

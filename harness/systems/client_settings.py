@@ -1,5 +1,7 @@
 """Make the settings of a built-in adapter reach its client, although a subclass or `--client` replaces that client.
 
+`server_settings` does the same for the servers.
+
 the client is                          a setting of the built-in client
 the built-in client, or a subclass     takes effect
 another Python object                  is refused, unless the adapter declares its own `settings`
@@ -61,10 +63,15 @@ class BuiltInDatabase(InstalledSystem):
         return client
 
 
+def find_built_in(system: type[System]) -> type[System] | None:
+    """Return the built-in database that the adapter is, or extends."""
+    return next((cls for cls in system.__mro__ if BuiltInDatabase in cls.__bases__), None)
+
+
 def _find_changed(system: type[System], tuning: Tuning) -> dict[str, str]:
     """Return the settings that have a value of the built-in adapter other than its default."""
-    built_in = next(cls for cls in system.__mro__ if BuiltInDatabase in cls.__bases__)
-    assert issubclass(built_in, System)
+    built_in = find_built_in(system)
+    assert built_in is not None
     return {name: str(tuning[name]) for name, values in built_in.settings.items() if tuning.get(name) in values[1:]}
 
 

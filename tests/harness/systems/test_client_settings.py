@@ -1,7 +1,7 @@
 """`--tuning` reaches a client that replaces the built-in one, or is refused."""
 
 import asyncio
-from contextlib import closing
+from contextlib import closing, nullcontext
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -74,6 +74,32 @@ def test_a_client_program_cannot_have_a_setting_of_the_built_in_client(system, t
     options = Options(system=system, env="local", workload="register", client="true", tuning=tuning)
     with pytest.raises(UsageError, match=tuning):
         define(options, 1)
+
+
+ADAPTER = """
+from splitbrain.systems import Etcd, Redis
+
+class Own({base}):
+    def {method}(self, node, nodes):
+        return {answer}
+"""
+
+
+@pytest.mark.parametrize(
+    ("base", "method", "answer", "tuning", "is_refused"),
+    [
+        ("Etcd", "command", "['etcd']", "sync=no", True),
+        ("Etcd", "command", "['etcd']", "sync=yes,reads=serializable,snapshots=frequent", False),
+        ("Etcd", "command", "['etcd', self.tuning['sync']]", "sync=no", False),
+        ("Etcd", "command", "[*super().command(node, nodes), '--quiet']", "sync=no", False),
+        ("Redis", "files", "{}", "sync=no", True),
+        ("Redis", "command", "['redis-server', 'redis.conf']", "sync=no", False),
+    ],
+)
+def test_a_setting_that_would_not_reach_the_server_is_refused(tmp_path, base, method, answer, tuning, is_refused):
+    (tmp_path / "own.py").write_text(ADAPTER.format(base=base, method=method, answer=answer))
+    with pytest.raises(UsageError, match=tuning) if is_refused else nullcontext():
+        assert define(Options(system=str(tmp_path / "own.py"), env="local", tuning=tuning), 1).settings()
 
 
 def test_raft_refuses_a_client_that_it_would_not_call():
