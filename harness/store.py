@@ -11,6 +11,7 @@ The layout is Jepsen's. Not responsible for the content of the files.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -251,13 +252,16 @@ def _make_unique_directory(parent: Path, stamp: str) -> Path:
 def _update_link(link: Path, target: Path, say: Say) -> None:
     """Point a symbolic link at a run by renaming, so that readers always find either the old run or the new one.
 
-    Links are a convenience, so errors are only reported. If a file or directory has the link's name, as in a copied
-    store, it may be the only copy of a run, so it is renamed and not deleted.
+    Links are a convenience, so errors are only reported. In a copied store, a run may have the link's name. It may be
+    the only copy, so it is renamed and not deleted. Anything else of that name is the user's, and stays.
     """
     temporary = link.with_name(f".{link.name}.{os.urandom(4).hex()}")
     try:
         link.parent.mkdir(parents=True, exist_ok=True)
-        if os.path.lexists(link) and not link.is_symlink():
+        if link.exists() and not _is_run(link):
+            say(f"{link} does not point to {target}, because splitbrain has not made it")
+            return
+        if link.exists() and not link.is_symlink():
             say(f"{link} was not a link; renamed to {_rename_to_unused(link)}")
         temporary.symlink_to(os.path.relpath(target, link.parent))
         temporary.replace(link)
@@ -265,6 +269,11 @@ def _update_link(link: Path, target: Path, say: Say) -> None:
         say(f"{link} does not point to {target}: {error.strerror}")
         with suppress(OSError):
             temporary.unlink(missing_ok=True)
+
+
+def _is_run(path: Path) -> bool:
+    """Return whether the path leads to a run, which may be too new to have any files."""
+    return (path / DEFINITION).exists() or re.match(STAMP, path.resolve().name) is not None
 
 
 def _rename_to_unused(path: Path) -> Path:

@@ -136,24 +136,26 @@ def test_a_chosen_directory_makes_the_store_that_is_not_there_yet(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["latest", "current", "a/latest"])
-@pytest.mark.parametrize("kind", ["directory", "file"])
-def test_what_has_taken_the_place_of_a_link_is_set_aside_and_kept(tmp_path, name, kind):
+def test_a_run_that_has_taken_the_place_of_a_link_is_set_aside_and_kept(tmp_path, name):
+    place = tmp_path / name
+    place.mkdir(parents=True)
+    (place / "test.json").write_text("the only copy")
+    directory = create_run_directory(tmp_path, "a", NOON)
+    directory.finish(print)
+    assert place.resolve() == directory.path
+    assert (tmp_path / f"{name}.1" / "test.json").read_text() == "the only copy"
+
+
+@pytest.mark.parametrize("name", ["latest", "current", "a/latest"])
+@pytest.mark.parametrize("make", [Path.mkdir, Path.touch, lambda place: place.symlink_to("/usr")])
+def test_what_the_user_has_put_in_the_place_of_a_link_stays(tmp_path, name, make):
     said = []
     place = tmp_path / name
     place.parent.mkdir(exist_ok=True)
-    if kind == "directory":
-        place.mkdir()
-        (place / "results.json").write_text("the only copy")
-    else:
-        place.write_text("a/20260101T000000.000Z")
-    directory = create_run_directory(tmp_path, "a", NOON, say=said.append)
-    directory.finish(said.append)
-    assert place.is_symlink()
-    assert place.resolve() == directory.path
-    aside = place.with_name(f"{place.name}.1")
-    kept = aside / "results.json" if kind == "directory" else aside
-    assert kept.read_text() in ("the only copy", "a/20260101T000000.000Z")
-    assert said == [f"{place} was not a link; renamed to {aside}"]
+    make(place)
+    before = place.lstat()
+    create_run_directory(tmp_path, "a", NOON, say=said.append).finish(said.append)
+    assert (place.lstat().st_ino, len(said)) == (before.st_ino, 1)
 
 
 def test_a_link_that_cannot_be_made_is_said_and_nothing_else(tmp_path, monkeypatch):
