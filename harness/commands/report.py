@@ -26,6 +26,7 @@ from splitbrain.harness.commands.console.parameters import Argument, Flag, Store
 from splitbrain.harness.definition.groups import Group
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.outputs import require_replaceable
+from splitbrain.harness.safety.escape import ci_log
 from splitbrain.harness.store import PAGE
 
 if TYPE_CHECKING:
@@ -275,11 +276,10 @@ def _require_replaceable(target: Path, suffix: str) -> None:
 
 def write_page(target: Path, page: str) -> None:
     """Write the page to a file, or to stdout. Raises `UsageError` if the file cannot be written."""
-    content = page.encode(errors="backslashreplace")
     if target == STDOUT:
-        sys.stdout.buffer.write(content)
+        sys.stdout.buffer.write(ci_log(page).encode(errors="backslashreplace"))
         return
     try:
-        target.write_bytes(content)
+        target.write_bytes(page.encode(errors="backslashreplace"))
     except OSError as error:
         raise UsageError(f"{target}: {error.strerror}; name another file with --output") from error

@@ -79,6 +79,20 @@ def test_what_an_adapter_or_its_libraries_print_is_no_command(tmp_path: Path) ->
         assert (printed.count("planted"), find_commands(printed)) == (len(COMMANDS), [])
 
 
+@pytest.mark.integration
+def test_a_page_on_standard_output_keeps_its_data_but_has_no_command(tmp_path: Path) -> None:
+    events = [
+        {"process": command, "type": kind, "f": "read", "key": command, "value": value}
+        for command in COMMANDS[3:5]
+        for kind, value in (("invoke", None), ("ok", command))
+    ]
+    (tmp_path / "history.jsonl").write_text("".join(f"{json.dumps(event)}\n" for event in events))
+    page = run_forked("report", "history.jsonl", "--model", "register", "--output", "-", cwd=tmp_path).stdout
+    assert find_commands(page) == []
+    data = [json.loads(text) for text in re.findall('<script type="application/json"[^>]*>(.*?)</script>', page)]
+    assert "planted" in json.dumps(data)
+
+
 def test_a_table_in_a_pipe_has_a_line_a_row_and_everything_in_it(capsys: pytest.CaptureFixture[str]) -> None:
     row = ["x" * 300, "store/" + "y" * 300, "z " * 300]
     Terminal().table(["a", "run", "why"], [row], whole=["run"])
