@@ -4,7 +4,7 @@
     create, directory       create a campaign, and keep its state on disk; `find` looks a campaign up by its name
     rotation, timetable     choose the first runs of a campaign that explores, and fit them into its budget
     pools                   execute the runs, on this machine or with dask
-    stopped                 checks what a run has recorded, if it was stopped before it had results
+    resume, stopped         choose the campaign to continue, and check the runs that were stopped without results
     hook, shrink            call the command of `--on-failure`, and shrink new failures
     completeness, summary   check that no run is missing, and sum up the runs
     coverage, missed        say what the runs have exercised, and what they have not; `warnings` groups their warnings

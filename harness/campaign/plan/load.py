@@ -109,6 +109,8 @@ def format_validation_error(location: Sequence[int | str], kind: str, message: s
         return f"{where}: unknown setting; choose from {', '.join(_list_setting_names(location[:-1]))}"
     if kind == "missing":
         return f"{where}: missing; for example {where}.count = 20"
+    if kind == "string_pattern_mismatch" and where == "name":
+        message = "must be at most 63 lowercase letters, digits and `_.-`, and begin with a letter or a digit"
     text = message.removeprefix("Value error, ").replace("Input should be", "must be")
     actual = "" if kind == "value_error" or isinstance(value, Mapping) else f", not {short(repr(value))}"
     return f"{where}: {text}{actual}" if where else f"{text}{actual}"
