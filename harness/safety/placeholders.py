@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from splitbrain.harness.safety.references import REFERENCE
+from splitbrain.harness.safety.references import REFERENCE, fits_around_gaps
 
 PLACEHOLDER = r"\$[A-Z_][A-Z\d_]+"
 """It has only capitals, unlike a word of the tested system such as MongoDB's `$inc`."""
@@ -15,17 +15,7 @@ FREE_TEXT_OPTIONS = ("client", "tuning")
 
 def could_stand_for(hidden: str, text: str) -> bool:
     """Return whether the texts are equal, except that the second may have anything in place of a placeholder."""
-    first, *rest = re.split(PLACEHOLDER, hidden)
-    if not rest or not text.startswith(first):
-        return hidden == text
-    *middle, last = rest
-    position = len(first)
-    for part in middle:
-        position = text.find(part, position + 1)
-        if position < 0:
-            return False
-        position += len(part)
-    return text.endswith(last, position + 1)
+    return fits_around_gaps(re.split(PLACEHOLDER, hidden), text)
 
 
 def without_names(hidden: str) -> str:

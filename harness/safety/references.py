@@ -40,7 +40,7 @@ def is_in_reference(text: str, position: int) -> bool:
 def read_variables(text: str) -> dict[str, str]:
     """Return the variables that the text refers to. In a terminal, ask for any that is not set.
 
-    Raises `UsageError` if a variable is not set, and nobody can be asked.
+    Raises `UsageError` if a variable is not set, and there is no terminal at which to ask for it.
     """
     return {name: _read_variable(name) for name in re.findall(REFERENCE, text)}
 
@@ -53,11 +53,22 @@ def expand(text: str) -> str:
 
 def could_expand_to(recorded: str, given: str) -> bool:
     """Return whether two texts may have the same expansion. A variable that is not set may have had any value."""
-    first, *rest = re.split(REFERENCE, expand_set_variables(recorded))[::2]
-    pattern = re.escape(first) + "".join(f"(?>.+?{re.escape(part)})" for part in rest[:-1])
-    if rest:
-        pattern += f".+{re.escape(rest[-1])}"
-    return re.fullmatch(pattern, expand_set_variables(given)) is not None
+    return fits_around_gaps(re.split(REFERENCE, expand_set_variables(recorded))[::2], expand_set_variables(given))
+
+
+def fits_around_gaps(parts: list[str], text: str) -> bool:
+    """Return whether the text consists of the parts, with at least one character between each and the next."""
+    first, *rest = parts
+    if not rest or not text.startswith(first):
+        return [text] == parts
+    *middle, last = rest
+    position = len(first)
+    for part in middle:
+        position = text.find(part, position + 1)
+        if position < 0:
+            return False
+        position += len(part)
+    return text.endswith(last, position + 1)
 
 
 def expand_set_variables(text: str) -> str:
