@@ -94,7 +94,7 @@ def _find_problem(record: RunRecord, definition: Definition, jobs: Mapping[str, 
     if (assignment.cell, assignment.seed) != (job.cell, job.seed):
         return "the cell or seed in job.json differs from the plan"
     if record.problem is None and record.row is not None and record.row.awaits_check:
-        return f"its history has not been checked: {record.row.unchecked}; resume the campaign, or delete the run"
+        return f"it has not been checked: {record.row.unchecked}; resume the campaign, or delete the run"
     return record.problem or find_missing_file(record)
 
 

@@ -1,4 +1,4 @@
-"""Check the runs of a campaign that were stopped, killed or timed out, and so have no results of their own.
+"""Check the runs of a campaign that were stopped, killed or timed out, and so have no results.
 
 A repeat of such a run may well pass, so what it has recorded is checked first (`checks.stopped`):
 

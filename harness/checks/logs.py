@@ -60,9 +60,9 @@ async def collect_logs(environment: Environment, system: System, run: Path) -> F
     await environment.fetch(run)
     if not system.fatal_log_patterns:
         return FetchedLogs(run)
-    found = await environment.on_all(environment.nodes, environment.search_logs)
+    by_node = await environment.on_all(environment.nodes, environment.search_logs)
     searched = {
-        node: {PurePosixPath(log).name: found[node].get(log, _NOT_SEARCHED) for log in system.logs}
+        node: {PurePosixPath(log).name: by_node[node].get(log, _NOT_SEARCHED) for log in system.logs}
         for node in environment.nodes
     }
     logs = FetchedLogs(run, searched)
@@ -147,16 +147,14 @@ def _locate(logs: FetchedLogs, match: _Match) -> LogPosition:
 def _find_number(path: Path, line: MatchedLine) -> int | None:
     """Return the number of the line in a log that may have been shortened; None if it is gone. Raises `OSError`."""
     # Imported here, because simulated runs need none of its imports.
-    from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap
+    from splitbrain.harness.agent.processes.supervisor import read_gap
 
     if line.offset is None:
         return None
     with path.open("rb") as file:
-        file.seek(HEAD_BYTES)
-        gap_end, removed = find_gap(file.read(MAX_GAP_BYTES))
-        if HEAD_BYTES <= line.offset < gap_end + removed:
+        position = read_gap(file).to_position(line.offset)
+        if position is None:
             return None
-        position = line.offset if line.offset < HEAD_BYTES else line.offset - removed
         file.seek(position)
         if line.text.removeprefix(ELLIPSIS) not in decode_line(file.readline(MAX_LINE_BYTES)):
             return None

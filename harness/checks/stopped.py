@@ -1,4 +1,4 @@
-"""Judge a run that was stopped, killed or timed out, from its history, its logs and its checkpoint.
+"""Judge a run that was stopped, killed or timed out, from its history, its logs, its traces and its checkpoint.
 
 Such a run is never valid. It is invalid only for a violation that no later operation could undo: an operation without
 a completion is indeterminate, and a read that may still catch up proves nothing.
@@ -11,18 +11,20 @@ import os
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path, PurePosixPath
 
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Budget, Meter
+from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.agent.log_search.stream import CHUNK_BYTES, LogSearch, SearchedLog, Stream
 from splitbrain.harness.checks.doubts import apply_doubts
 from splitbrain.harness.checks.history import build_history, describe_result, require_result
+from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.judge import count_operations
 from splitbrain.harness.checks.logs import FetchedLogs, check_log_patterns
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
@@ -40,6 +42,7 @@ NEVER_S = 1e9
 """The end of an excuse that has not ended."""
 
 _STOPPED = "the run was stopped before its end"
+_NO_VIOLATION = Check(Verdict.UNKNOWN, _STOPPED)
 
 
 class UndecidedError(Exception):
@@ -63,6 +66,14 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     """How much of each stored log is yet to be searched, and was written before the stop. None if the run was killed,
     so that all of each log counts.
     """
+    has_traces: bool = False
+    """Whether the nodes write Raft traces."""
+    unconfirmed: Sequence[str] = ()
+    """The checks of the live cluster that had failed, such as `recovery`. Only the end of a run rules out other
+    causes, such as a node that something else has killed.
+    """
+    has_adapter_secrets: bool = False
+    """Whether the nodes had secrets that only the adapter knows."""
 
 
 def begin_checkpoint(test: Test, system: System | None, run: Path) -> Checkpoint:
@@ -86,7 +97,12 @@ def begin_checkpoint(test: Test, system: System | None, run: Path) -> Checkpoint
     checkpoint = Checkpoint(results=results, versions=workload.versions, isolation=workload.isolation)
     if system is None:
         return checkpoint
-    return replace(checkpoint, fatal_log_patterns=[*system.fatal_log_patterns], logs=[*system.logs])
+    return replace(
+        checkpoint,
+        fatal_log_patterns=[*system.fatal_log_patterns],
+        logs=[*system.logs],
+        has_traces=system.has_raft_traces,
+    )
 
 
 def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event], run: Path) -> Results | None:
@@ -95,22 +111,28 @@ def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event
     Raises `UndecidedError`, or whatever the workload's check raises. Imports the test's workload, but not its system.
     """
     known = checkpoint.results
-    checks = dict(known.checks)
-    if checkpoint.fatal_log_patterns and LOGS not in checks:
-        checks[LOGS] = _check_logs(test, checkpoint, run)
     workload = test.configure_workload(checkpoint.versions, checkpoint.isolation)
-    try:
-        excuses = known.excuses if known.lists_wrong_clocks else None
-        checks = {HISTORY_CHECK: check_stopped_history(workload, events, excuses, test.check_limit_s), **checks}
-    except UndecidedError:
-        if not _select_failed(_apply_earlier_doubts(checks, known.excuses)):
-            raise
+    excuses = known.excuses if known.lists_wrong_clocks else None
+    searches = {
+        HISTORY_CHECK: partial(check_stopped_history, workload, events, excuses, test.check_limit_s),
+        "invariants": partial(_check_traces, test, checkpoint, run),
+        LOGS: partial(_check_logs, test, checkpoint, run),
+    }
+    checks: dict[str, Check] = {}
+    undecided = [f"the check {name} had failed, but {_STOPPED}" for name in checkpoint.unconfirmed]
+    for name, search in searches.items():
+        try:
+            checks[name] = known.checks.get(name) or search()
+        except UndecidedError as error:
+            undecided.append(str(error))
+    checks |= known.checks
 
     despite_doubts = _apply_earlier_doubts(checks, known.excuses)
     failed = _select_failed(despite_doubts)
     if not failed:
-        if withdrawn := next(iter(_select_failed(checks)), None):
-            raise UndecidedError(despite_doubts[withdrawn].reason)
+        undecided += [despite_doubts[withdrawn].reason for withdrawn in _select_failed(checks)]
+        if undecided:
+            raise UndecidedError(undecided[0])
         return None
     deciding = next(iter(failed))
     end_s = events[-1].time / 1e9 if events else 0.0
@@ -119,7 +141,7 @@ def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event
         verdict=Verdict.INVALID,
         reason=failed[deciding].reason,
         deciding_check=deciding,
-        checks={**failed, RECOVERY: Check(Verdict.UNKNOWN, _STOPPED)},
+        checks={**failed, RECOVERY: _NO_VIOLATION},
         untried=[_STOPPED],
         operations=count_operations(events),
         faults=fault_rows(events),
@@ -147,19 +169,19 @@ def check_stopped_history(
 ) -> Check:
     """Return an invalid check if no continuation of the events is valid, and otherwise an unknown one.
 
-    Raises `UndecidedError` if time runs out, or if a workload that needs a whole history rejects the events.
+    Raises `UndecidedError` if the check cannot decide, for example because time runs out, or if a workload that needs
+    a whole history rejects the events.
     """
 
     def check(history: History, budget: Budget) -> Result:
         return require_result(workload.check_prefix(history, budget))
 
     history = _drop_unsettled_reads(workload, build_history(events, excuses))
-    meter = Meter(Budget(seconds=limit_s))
     result = check(history, Budget(seconds=limit_s))
-    if result.verdict is Verdict.UNKNOWN and not meter.seconds_left:
+    if result.verdict is Verdict.UNKNOWN and not result._lacks_operations:
         raise UndecidedError(result.reason)
     if result.verdict is not Verdict.INVALID:
-        return Check(Verdict.UNKNOWN, _STOPPED)
+        return _NO_VIOLATION
     if not workload.is_prefix_closed:
         raise UndecidedError(f"the workload {workload.name} rejects it, but does not set `is_prefix_closed`")
     return describe_result(result, history, events, (), check, limit_s)
@@ -186,34 +208,47 @@ def measure_logs(run: Path, nodes: Sequence[str], logs: Sequence[str]) -> dict[s
     return sizes
 
 
+def _check_traces(test: Test, checkpoint: Checkpoint, run: Path) -> Check:
+    if not checkpoint.has_traces:
+        return _NO_VIOLATION
+    return check_raft_invariants(run, test.nodes, checkpoint.results.origin)
+
+
 def _search_log(path: Path, size: int, patterns: Sequence[str]) -> SearchedLog:
-    """Search the beginning of a stored log. If its middle was cut, the offsets count the missing bytes too."""
+    """Search the first `size` bytes of a stored log, whose middle may have been cut."""
     # Imported here, because simulated runs need none of its imports.
-    from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap
+    from splitbrain.harness.agent.processes.supervisor import is_shortened, read_gap
 
     search = LogSearch(patterns)
+    if size and is_shortened(path):
+        search.omit("its middle was cut")
     with path.open("rb") as file:
-        gap_end, removed = find_gap(os.pread(file.fileno(), MAX_GAP_BYTES, HEAD_BYTES))
-        parts = [(0, min(size, HEAD_BYTES), 0), (gap_end, size, removed)] if gap_end else [(0, size, 0)]
-        for begin, end, shift in parts:
-            stream = Stream(begin + shift)
+        gap = read_gap(file)
+        for begin, end in ((0, min(size, gap.begin)), (gap.end, size)):
+            stream = Stream(gap.to_offset(begin))
             for offset in range(begin, end, CHUNK_BYTES):
-                search.feed(stream, os.pread(file.fileno(), min(CHUNK_BYTES, end - offset), offset))
+                search.add_chunk(stream, os.pread(file.fileno(), min(CHUNK_BYTES, end - offset), offset))
             search.finish(stream)
     return search.report(())
 
 
 def _check_logs(test: Test, checkpoint: Checkpoint, run: Path) -> Check:
-    """Search what the stored logs held before the stop."""
+    """Search what the stored logs held before the stop. Raises `UndecidedError` unless all of that can be judged."""
     sizes = checkpoint.log_sizes
+    stored = measure_logs(run, test.nodes, checkpoint.logs)
+    if not checkpoint.fatal_log_patterns or not stored:
+        return _NO_VIOLATION
+
     searched = defaultdict[str, dict[str, SearchedLog]](dict)
-    for name, size in measure_logs(run, test.nodes, checkpoint.logs).items():
+    for name, size in stored.items():
         node, _, log = name.partition("/")
         settled_size = size if sizes is None else min(size, sizes.get(name, 0))
         searched[node][log] = _search_log(run / name, settled_size, checkpoint.fatal_log_patterns)
     check = check_log_patterns(checkpoint.fatal_log_patterns, FetchedLogs(run, searched), checkpoint.results.excuses)
+    # A run that was killed could not note where its logs have secrets, so no line of it may be quoted.
+    if check.verdict is Verdict.UNKNOWN:
+        raise UndecidedError("a part of its logs was not searched, or a fault only may explain a fatal line")
     if sizes is not None or not check.failures:
         return check
-    # A run that was killed could not note where its logs have secrets, so no line may be quoted.
     violations = [each.violation for each in check.failures if isinstance(each.violation, DescribedViolation)]
     return failed_check([CheckFailure(f"{each.rule}: see {each.line}", "", each) for each in violations])

@@ -28,7 +28,7 @@ def prune_command(
     Runs and campaigns that are too old are deleted, whatever their verdict. If the store is still too large, the
     command deletes the files of valid runs. If that is not enough, it deletes runs and campaigns with failures, oldest
     first, but only if the store would then fit within the budget. The newest campaign is never deleted. To keep another
-    campaign or a run permanently, give its directory a name of your own, or move it.
+    campaign or a run permanently, rename or move its directory.
 
     Your own files are kept, except for files that you put into a node's directory during its run. An unfinished run
     outside a campaign counts as abandoned once it has written nothing for a day.

@@ -16,6 +16,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.stopped import Checkpoint, UndecidedError, begin_checkpoint, judge_stopped_run
+from splitbrain.harness.cluster.ledger import HISTORY_CHECK
 from splitbrain.harness.commands.console.execution import write_page
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.definition.test import Test
@@ -30,6 +31,7 @@ from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.occurrences import find_occurrences
 from splitbrain.harness.stored_runs.run import read_events, read_json
 from splitbrain.harness.stored_runs.secrets import read_secrets
+from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.values import gather_imaginary_values
 
 
@@ -45,13 +47,16 @@ def check_run(run: Path, ending: str, system: str, workload: str) -> None:
         checkpoint = begin_checkpoint(test, None, run)
     events = read_events(directory.history) if os.path.lexists(directory.history) else []
     if events is None:
-        raise UndecidedError("it is damaged, or too large")
+        raise UndecidedError("its history is damaged, or too large")
 
     results = judge_stopped_run(test, checkpoint, events, run)
     if results is None:
         return
     if not (run / INTERRUPTED).exists():
-        _note_secrets(test, run, has_adapter=bool(system))
+        lacks_adapter = not system and SYSTEMS.is_user_code(test.system)
+        if lacks_adapter and checkpoint.has_adapter_secrets and HISTORY_CHECK in results.checks:
+            raise UndecidedError("its history is invalid, but may quote secrets that only its adapter knows")
+        _note_secrets(test, run, has_adapter=not lacks_adapter)
     places = read_json(run / SECRET_PLACES, list[Occurrence])
     results = replace(read_secrets(run).hide_in(results), stopped=ending, variables=places or UNSET)
     save(directory.artefact, build_artefact(recorded, results, events))

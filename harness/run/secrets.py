@@ -32,7 +32,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.failures.signature import plain_words
 from splitbrain.harness.run.point_names import NamesWithoutSecrets
-from splitbrain.harness.safety.hiding import Secrets, list_strings, select_secrets
+from splitbrain.harness.safety.hiding import Secrets, find_option_secrets, list_strings, select_secrets
 from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.matching import Value
 from splitbrain.harness.safety.placeholders import FREE_TEXT_OPTIONS
@@ -63,6 +63,11 @@ class RunSecrets:
         """Return the secrets that are known by now."""
         return self._gather()[1]
 
+    def has_any_from_adapter(self) -> bool:
+        """Return whether some secret cannot be learnt from the shell and the test's options."""
+        given = find_option_secrets(self._test.client or None, self._test.tuning)
+        return not {value.text for value in self.find().values} <= {value.text for value in given.values}
+
     def hide_in_notices(self, say: Say) -> Say:
         return lambda notice: say(self.find().hide(notice))
 
@@ -72,7 +77,7 @@ class RunSecrets:
         return msgspec.structs.replace(cluster, checks=checks)
 
     def hide_in_checkpoint(self, results: Results) -> Results:
-        """Return the provisional results of a run that is still going on, without secrets."""
+        """Return the provisional results of a run that has not ended, without secrets."""
         return self._hide_in(results, [*self._public_texts, *list_versions(results)])[0]
 
     def hide_in_results(self, results: Results) -> Results:

@@ -24,7 +24,7 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.harness.agent.causes import rate_line
-from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap
+from splitbrain.harness.agent.processes.supervisor import LogGap, read_gap
 from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.environments.sim.programs.output import PrintedLine, decode_line, read_printed_lines
 from splitbrain.harness.nodes.runtime import Origin
@@ -150,19 +150,17 @@ def _drop_outdated_marks(marks: Sequence[_Mark]) -> Sequence[_Mark]:
 def _time_by_marks(path: Path, marks: Sequence[_Mark]) -> Iterator[Line]:
     """Yield each line with the time of the first mark that counts its first byte."""
     # The middle of a long log has been removed, but the marks count those bytes too.
-    tail_offset = removed = 0
+    gap = LogGap()
     with suppress(OSError), path.open("rb") as file:
-        file.seek(HEAD_BYTES)
-        tail_offset, removed = find_gap(file.read(MAX_GAP_BYTES))
+        gap = read_gap(file)
 
     node = path.parent.name
     name = path.name
     remaining = iter(sorted(marks))
     mark_ns = -inf
     mark_bytes = 0.0
-    for number, (offset, text) in enumerate(read_lines(path), 1):
-        bytes_before = offset + removed if offset >= tail_offset else offset
-        while mark_bytes <= bytes_before:
+    for number, (position, text) in enumerate(read_lines(path), 1):
+        while mark_bytes <= gap.to_offset(position):
             mark_ns, mark_bytes = next(remaining, (inf, inf))
         yield Line(mark_ns / 1e9, node, name, text, number)
 

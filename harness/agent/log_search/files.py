@@ -117,7 +117,7 @@ class _OpenFile:
         first, last = self._sample
         self._sample = (first + chunk[:_SAMPLE_BYTES])[:_SAMPLE_BYTES], (last + chunk[-_SAMPLE_BYTES:])[-_SAMPLE_BYTES:]
         self.position += len(chunk)
-        self._search.feed(self.stream, chunk)
+        self._search.add_chunk(self.stream, chunk)
         return True
 
     def _start_over(self) -> None:

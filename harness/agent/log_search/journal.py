@@ -22,7 +22,7 @@ def search_journal(unit: str, since_s: float, patterns: Sequence[str]) -> Search
     with suppress(OSError), subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as journal:
         assert journal.stdout is not None
         while chunk := journal.stdout.read(CHUNK_BYTES):
-            search.feed(stream, chunk)
+            search.add_chunk(stream, chunk)
     # A last line without a newline has been cut off by the time limit.
     matches = [match._replace(offset=None) for match in search.report([]).matches]
     return SearchedLog(matches, [_OMISSION])

@@ -64,7 +64,7 @@ class LogSearch:
         self._counts: Counter[str] = Counter()
         self._omissions: dict[str, None] = {}
 
-    def feed(self, stream: Stream, chunk: bytes) -> None:
+    def add_chunk(self, stream: Stream, chunk: bytes) -> None:
         """Search the lines that the next chunk of the stream completes."""
         end = chunk.rfind(b"\n") + 1
         if end:
@@ -92,7 +92,7 @@ class LogSearch:
         self._omissions[omission] = None
 
     def report(self, streams: Iterable[Stream]) -> SearchedLog:
-        """Return the result so far, as if these streams ended now. The search can go on."""
+        """Return the result so far, as if these streams ended now. The search can continue."""
         last_lines = [match for stream in streams for match in self._search_unfinished(stream)]
         return SearchedLog([*self._matches, *last_lines], list(self._omissions))
 

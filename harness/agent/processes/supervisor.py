@@ -24,13 +24,14 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from typing import BinaryIO, NamedTuple
 
 _PR_SET_CHILD_SUBREAPER = 36
 
 MAX_LOG_BYTES = 8 << 20
 HEAD_BYTES = 1 << 20
 _TAIL_BYTES = 4 << 20
-MAX_GAP_BYTES = 1 << 17
+_MAX_GAP_BYTES = 1 << 17
 """The most that replaces the middle of a log. Earlier releases kept some lines before the marker."""
 _GAP_MARKER = b"...\n[splitbrain: the middle of this log was removed; it continues at byte %d]\n..."
 _GAP_PATTERN = rb"\[splitbrain: the middle of this log was removed; it continues at byte (\d{1,18})\]\n\.\.\."
@@ -63,13 +64,34 @@ _PAUSE_PER_NOTE_S = 5e-7
 """The pause grows with the number of notes, so that an hour of incessant output takes only a few megabytes."""
 
 
-def find_gap(after_head: bytes) -> tuple[int, int]:
-    """Return the offset at which a log continues after its gap, and how many bytes it has lost; (0, 0) without a gap.
+class LogGap(NamedTuple):
+    """The marker from the position `begin` to `end` of a log, which is `removed` bytes shorter than what it replaces.
 
-    `after_head` is the `MAX_GAP_BYTES` of the log that follow its first `HEAD_BYTES`.
+    A position is a place in the file. An offset is a place in the output, and so counts the removed bytes too.
     """
-    marker = re.search(_GAP_PATTERN, after_head)
-    return (0, 0) if marker is None else (HEAD_BYTES + marker.end(), int(marker[1]) - HEAD_BYTES - marker.end())
+
+    begin: int = 0
+    end: int = 0
+    removed: int = 0
+
+    def to_offset(self, position: int) -> int:
+        return position + self.removed if position >= self.end else position
+
+    def to_position(self, offset: int) -> int | None:
+        """Return where the file has a byte of the output; None if it was removed."""
+        if offset < self.begin:
+            return offset
+        return offset - self.removed if offset - self.removed >= self.end else None
+
+
+def read_gap(log: BinaryIO) -> LogGap:
+    """Return what replaces the middle of a log. The gap of a whole log is empty. Raises OSError."""
+    log.seek(HEAD_BYTES)
+    marker = re.search(_GAP_PATTERN, log.read(_MAX_GAP_BYTES))
+    if marker is None:
+        return LogGap()
+    end = HEAD_BYTES + marker.end()
+    return LogGap(HEAD_BYTES, end, removed=int(marker[1]) - end)
 
 
 def read_log(path: str | os.PathLike[str]) -> bytes:
@@ -77,9 +99,9 @@ def read_log(path: str | os.PathLike[str]) -> bytes:
     with open(path, "rb") as log:
         if (size := os.fstat(log.fileno()).st_size) <= MAX_LOG_BYTES:
             return log.read(size)
-        _, removed = find_gap(os.pread(log.fileno(), MAX_GAP_BYTES, HEAD_BYTES))
-        marker = _GAP_MARKER % (size - _TAIL_BYTES + removed)
-        return log.read(HEAD_BYTES) + marker + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES)
+        head = log.read(HEAD_BYTES)
+        marker = _GAP_MARKER % read_gap(log).to_offset(size - _TAIL_BYTES)
+        return head + marker + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES)
 
 
 def shorten_log(path: str | os.PathLike[str]) -> None:
@@ -97,7 +119,7 @@ def is_shortened(path: str | os.PathLike[str]) -> bool:
     with open(path, "rb", buffering=0) as log:
         size = os.fstat(log.fileno()).st_size
         has_hole = size > MAX_LOG_BYTES and log.seek(0, os.SEEK_HOLE) < size
-        return has_hole or find_gap(os.pread(log.fileno(), MAX_GAP_BYTES, HEAD_BYTES)) != (0, 0)
+        return has_hole or read_gap(log) != LogGap()
 
 
 def free_middle(path: str | os.PathLike[str], before: int | None = None) -> None:

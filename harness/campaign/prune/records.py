@@ -35,7 +35,7 @@ def find_only_records(campaigns: Sequence[CampaignDirectory]) -> set[Path]:
 
 
 def _list_records(campaign: CampaignDirectory) -> Iterator[_Record | None]:
-    """Yield the campaign's failures, with None for each run of which nobody can tell what it has found."""
+    """Yield the campaign's failures, with None for each run whose failures are unknown."""
     for record in map(read_record, campaign.runs()):
         row = record.row
         if row is None or record.problem or row.awaits_check or row.may_hide_failure:

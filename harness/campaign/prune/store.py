@@ -433,7 +433,7 @@ def _finish_deletions(store: Path) -> None:
 def _find_campaigns(store: Path) -> Iterator[_Candidate]:
     """Yield the store's campaigns, oldest first. Directories that are only named like a campaign are skipped.
 
-    So is a campaign that the user has copied or moved to a name of their own.
+    So is a campaign that the user has copied or renamed.
     """
     directories = [entry for entry in scan_store(store) if not entry.campaign.path.is_symlink()]
     genuine = [entry for entry in directories if not entry.is_damaged or _has_runs(entry.campaign.path)]

@@ -27,7 +27,7 @@ def save_log(
     target.write_bytes(b"")
     with target.open("ab", buffering=0) as file:
         for chunk in _join_messages(read_logs(client, names, since=since)):
-            search.feed(stream, chunk)
+            search.add_chunk(stream, chunk)
             file.write(chunk)
             shorten_log(target)
             if time.monotonic() > deadline_s:

@@ -211,7 +211,7 @@ class LocalEnvironment(AgentEnvironment):
         return await asyncio.to_thread(PipeChannel, [*self._command_prefix(node), *command], log, self._join_stop)
 
     def _join_stop(self) -> None:
-        """Stop the run, because an agent got SIGTERM. Whoever stops all processes may come to this one last."""
+        """Stop the run, because an agent got SIGTERM. A service manager may signal this process last."""
         self.has_stop_reached_nodes = True
         os.kill(os.getpid(), signal.SIGTERM)
 

@@ -244,7 +244,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         ]
 
     def _list_inherited_patterns(self) -> list[str]:
-        """Return the patterns of the variables that nodes keep of their own machine, besides the basic ones."""
+        """Return the patterns of the variables that nodes inherit from their machines, besides the basic ones."""
         return read_patterns()
 
     def _chain_prefix(self, node: Node) -> str:

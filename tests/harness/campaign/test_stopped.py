@@ -190,16 +190,31 @@ def test_the_gate_finds_a_violation_from_before_the_stop_without_the_adapter(beg
 @pytest.mark.slow
 @pytest.mark.local
 def test_a_resumed_campaign_hides_the_secrets_of_a_run_that_was_killed(begin, tmp_path):
+    Path("settings.conf").write_text("password = Zq7-file-7391")
     process = begin("campaign", "--seeds", 1, "--time-limit", 8, bug="secret")
     STOPS["kill"](list_tree(process.pid))
     process.communicate(timeout=DEADLINE_S)
     reports = ("--gate", "--report", "junit,markdown,html,json", "--to", "report")
+    gate = started("gate", "campaign", "--report", "junit,markdown,html,json", "--to", "report/gate")
+    printed = "".join(gate.communicate(timeout=DEADLINE_S))
+    assert (gate.returncode, "--resume" in printed) == (254, True), printed
     resumed = started("campaign", "--resume", "--system", TOY, *reports)
-    printed = "".join(resumed.communicate(timeout=DEADLINE_S))
+    printed += "".join(resumed.communicate(timeout=DEADLINE_S))
     assert resumed.returncode == 1, printed
-    published = [*tmp_path.glob("report/*"), *tmp_path.glob("store/*/*/row.json")]
+    published = [*tmp_path.glob("report/**/*.*"), *tmp_path.glob("store/*/*/row.json")]
     text = printed + "".join(path.read_text() for path in published)
     assert ("$PASSWORD" in text, "Zq7" in text) == (True, False)
+
+
+@pytest.mark.slow
+@pytest.mark.local
+def test_a_check_that_fails_just_before_the_stop_is_not_forgotten(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("TOY_BUG", str(tmp_path / "bug"))
+    gate = ("--gate", "--max-unknown", 1)
+    started("campaign", "--seeds", 1, "--time-limit", 1, *REAL, *gate, TOY_CHECKED="1").communicate(timeout=DEADLINE_S)
+    assert "broken" in load_row(the_campaign(tmp_path / "store") / "000-1").unchecked
+    assert started("campaign", "--resume", "--system", TOY, *gate).wait(DEADLINE_S) == 2
 
 
 @pytest.mark.local

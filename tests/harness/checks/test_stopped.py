@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 from dataclasses import replace
+from random import Random
 
 import msgspec
 import pytest
@@ -11,7 +13,10 @@ import pytest
 import splitbrain
 from splitbrain import Event
 from splitbrain.checkers import Budget, History, Verdict
-from splitbrain.harness.checks.stopped import UndecidedError, check_stopped_history
+from splitbrain.harness.agent.processes.supervisor import MAX_LOG_BYTES, free_middle, shorten_log
+from splitbrain.harness.checks.stopped import UndecidedError, begin_checkpoint, check_stopped_history, judge_stopped_run
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.test import Test as Definition
 from splitbrain.harness.failures.signature import signature_of
 from splitbrain.harness.stored_runs.run import read_events
@@ -149,3 +154,55 @@ def test_a_workload_that_needs_the_whole_history_cannot_decide():
     assert check(Whole(), calls(done("write", 1))).verdict is Verdict.UNKNOWN
     with pytest.raises(UndecidedError):
         check(Whole(), calls(done("write", 1), done("write", 2)))
+
+
+def test_an_unknown_result_is_not_taken_for_the_absence_of_a_violation():
+    class OutOfSteps(Register):
+        is_prefix_closed = True
+
+        def check(self, history, budget):
+            return splitbrain.check(history, "register", budget=Budget(steps=0), engine="search")
+
+    with pytest.raises(UndecidedError):
+        check(OutOfSteps(), calls(done("write", 1), done("write", 1), done("read", result=1)))
+
+
+def test_replies_that_cannot_be_understood_leave_the_run_undecided():
+    with pytest.raises(UndecidedError):
+        check(WORKLOADS["watch"](), calls(done("scan", result="garbage"), done("scan", result="garbage")))
+
+
+def judge(run, **known):
+    test = define(Options(env="sim", nodes=3), 1)
+    return judge_stopped_run(test, msgspec.structs.replace(begin_checkpoint(test, None, run), **known), [], run)
+
+
+@pytest.mark.parametrize("cut", [shorten_log, free_middle])
+def test_a_log_without_its_middle_is_undecided_unless_the_rest_has_a_fatal_line(tmp_path, cut):
+    log = tmp_path / "n1" / "node.log"
+    log.parent.mkdir()
+    log.write_text(("." * 999 + "\n") * (MAX_LOG_BYTES // 900))
+    searched = {"fatal_log_patterns": ["FATAL"], "logs": ["node.log"]}
+    assert judge(tmp_path, **searched) is None
+    cut(log)
+    with pytest.raises(UndecidedError):
+        judge(tmp_path, **searched)
+    with log.open("a") as file:
+        file.write("FATAL\n")
+    assert judge(tmp_path, **searched).verdict is Verdict.INVALID
+
+
+@pytest.mark.integration
+def test_traces_that_end_anywhere_show_only_real_violations(splitbrain, tmp_path):
+    words = ("run", "--env", "sim", "--nodes", 3, "--nemesis", "partition,kill", "--time-limit", 5, "--seed", 1)
+    assert splitbrain(*words, "--mutant", "Q1", "--directory", "broken")[0] == 1
+    assert splitbrain(*words, "--directory", "correct")[0] == 0
+    assert judge(tmp_path / "broken", has_traces=True).deciding_check == "invariants"
+
+    random = Random(1)
+    traces = sorted(tmp_path.glob("correct/*/trace.jsonl"))
+    assert len(traces) == 3
+    for _ in range(40):
+        trace = random.choice(traces)
+        os.truncate(trace, int(trace.stat().st_size * random.uniform(0.6, 1)))
+        assert judge(tmp_path / "correct", has_traces=True) is None

@@ -2,10 +2,11 @@
 
 import json
 import os
+import signal
 import socket
 from pathlib import Path
 
-from splitbrain import Helper, System
+from splitbrain import Check, Helper, System
 
 SERVER = """
 import json, os, signal, socketserver, sys, threading
@@ -57,15 +58,29 @@ class Client:
     def write(self, key, value):
         self.call(key, value)
 
+    def close(self):
+        """Stop the run between its checks and its results."""
+        if Path("checked").exists():
+            Path("checked").unlink()
+            os.kill(os.getpid(), signal.SIGTERM)
+
+
+class Broken(Check):
+    def check(self, history, logs, nodes):
+        Path("checked").touch()
+        return "the copies differ"
+
 
 class StoppingStore(System):
     workloads = ("register",)
     fatal_log_patterns = ("FATAL",)
     node_exit_is_failure = True
+    checks = (Broken,) if os.environ.get("TOY_CHECKED") else ()
     helpers = {"s3": Helper(["python3", "-m", "http.server", "9000"], port=9000)}  # noqa: RUF012
 
     def files(self, node, nodes):
-        return {"server.py": SERVER, "kv.conf": "password = Zq7-file-7391"}
+        settings = Path("settings.conf")
+        return {"server.py": SERVER, "kv.conf": settings.read_text() if settings.exists() else ""}
 
     def command(self, node, nodes):
         return [node.python, "-S", "server.py", str(node.port), os.environ["TOY_BUG"]]

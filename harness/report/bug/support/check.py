@@ -231,10 +231,10 @@ def _find_fatal_event(symptom: Symptom, observers: Sequence[Observer]) -> str | 
                 continue
             events.append(f"exited with status {symptom.exit_status}")
         if symptom.line is not None:
-            found = observer.find_fatal_lines(symptom.line)
-            if found is None:
+            excerpt = observer.find_fatal_lines(symptom.line)
+            if excerpt is None:
                 continue
-            lines, index = found
+            lines, index = excerpt
             events.append(f"printed: {lines[index].strip()[:300]}")
         if events:
             return f"{observer.name} {', and '.join(events)}"
@@ -389,8 +389,8 @@ def _print_answers(symptom: Symptom, observer: Observer) -> None:
 def _print_log(symptom: Symptom, observer: Observer, verdict: Verdict) -> None:
     """Print the part of the log that shows the failure, or that may say why the node does not serve."""
     is_bystander = symptom.is_fatal and verdict.status == REPRODUCED
-    if symptom.line is not None and (found := observer.find_fatal_lines(symptom.line)):
-        lines, fatal_index = found
+    if symptom.line is not None and (excerpt := observer.find_fatal_lines(symptom.line)):
+        lines, fatal_index = excerpt
         # A backtrace may follow, after a dump of the registers.
         quoted = lines[max(0, fatal_index - 2) :][:_MAX_FATAL_LINES]
     elif observer.read_statuses("exits") or not (observer.answers or is_bystander):

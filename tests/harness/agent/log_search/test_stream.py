@@ -32,7 +32,7 @@ LOGS = st.lists(st.sampled_from(PIECES), max_size=30).map(b"".join)
 def search(patterns, chunks):
     log_search, position = LogSearch(patterns), Stream()
     for chunk in chunks:
-        log_search.feed(position, chunk)
+        log_search.add_chunk(position, chunk)
     return log_search.report([position])
 
 
