@@ -9,7 +9,6 @@ import pytest
 from splitbrain.harness.compose.model.project import Project
 from splitbrain.harness.compose.running.dockerfile import replace_images
 from splitbrain.harness.compose.running.images import _BuildPlan
-from splitbrain.harness.gaps import derive_warnings
 from support.machines.compose import require_compose, write_project
 
 
@@ -60,7 +59,7 @@ def test_what_only_looks_like_the_image_stays(text):
 
 
 @pytest.mark.integration
-def test_files_and_inline_text_are_rebased_and_an_unreadable_one_causes_a_warning(tmp_path):
+def test_files_and_inline_text_are_rebased_and_an_unreadable_one_is_noted(tmp_path):
     require_compose()
     (tmp_path / "Dockerfile").write_bytes(b"\xef\xbb\xbfFROM base\r\n# caf\xe9\r\n")
     services = {
@@ -74,6 +73,6 @@ def test_files_and_inline_text_are_rebased_and_an_unreadable_one_causes_a_warnin
     tag, *_ = map(plan.add, ["base", "file", "inline"])
     assert Path(plan.builds["file"]["build"]["dockerfile"]).read_bytes() == b"FROM %b\n# caf\xe9\r\n" % tag.encode()
     assert plan.builds["inline"]["build"]["dockerfile_inline"].split() == ["FROM", tag]
-    assert not project.warnings.gaps
+    assert not plan.unread
     plan.add("foreign")
-    assert "foreign" in derive_warnings(project.warnings.gaps)["project"]
+    assert plan.unread.keys() == {"foreign"}
