@@ -96,7 +96,7 @@ def test_a_hook_that_fails_under_a_lasting_fault_gives_no_verdict(run):
     assert run("kill:all,packets:delay=50ms:lasting", "mistake=restart")["verdict"] == "unknown"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(("tuning", "code"), [("mistake=none", 0), ("mistake=restart", 2)])
 def test_real_nodes_that_crash_in_their_first_start(tmp_path, tuning, code):
     options = "--env local --nodes 1 --nemesis explore:points-first-start --time-limit 8 --recovery-timeout 5 --seed 1"
@@ -110,7 +110,7 @@ def test_the_script_of_a_bug_report_calls_the_hook(tmp_path):
     assert export(tmp_path, "--verify", system=f"{SEALED}:KnownKey")["outcome"] == "reproduced"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.rotated
 def test_the_script_cannot_tell_if_the_hook_needs_form(tmp_path):
     fail(tmp_path, "--tuning flaw=forgets --recovery-timeout 5", system=f"{SEALED}:Sealed")

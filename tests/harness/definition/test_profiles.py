@@ -204,7 +204,7 @@ def test_the_simulator_refuses_what_needs_the_disk_layer(options):
         simulate(seed=1, **options)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", ["elections", "power", "nested", "mix"])
 def test_a_correct_raft_is_valid_and_the_seed_repeats_the_run(profile):
     run, again = (simulate(seed=3, nemesis=f"explore:{profile}", time_limit=5, rate=30, nodes=3) for _ in range(2))

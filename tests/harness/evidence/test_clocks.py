@@ -34,14 +34,15 @@ def test_a_finished_skew_does_not_excuse_later_deletes(skew):
     assert check(run.history, "register").verdict == "invalid"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("adapter", "setting", "node", "meanwhile"),
     [
         ("Plain", "offset=-10s", "n2", ["wait 3s"]),
-        pytest.param("Plain", "rate=5", "n1", ["wait 2s"], marks=pytest.mark.slow),
+        ("Plain", "rate=5", "n1", ["wait 2s"]),
         ("Rising", "offset=3600s", "n1", ["wait 0.3s"]),
-        pytest.param("Anchored", "offset=-10s", "n2", RESTART[:2], marks=pytest.mark.slow),
-        pytest.param("Anchored", "rate=0.1", "n2", ["wait 2s"], marks=pytest.mark.slow),
+        ("Anchored", "offset=-10s", "n2", RESTART[:2]),
+        ("Anchored", "rate=0.1", "n2", ["wait 2s"]),
     ],
 )
 def test_a_store_in_which_the_last_writer_wins_is_excused_on_the_record(adapter, setting, node, meanwhile):
@@ -77,6 +78,7 @@ def test_a_custom_fault_says_whether_it_may_skew_clocks(fault, is_excused):
     assert list_used(run) == [("n1", None, ("linearizable",))] * is_excused
 
 
+@pytest.mark.slow
 def test_a_stored_run_is_checked_with_its_ledger_if_that_lists_the_clocks(tmp_path, splitbrain):
     scenario = tmp_path / "steps.toml"
     scenario.write_text(f"steps = {['wait 1s', 'start clock:offset=50ms on n1', 'stop clock', *RESTART]}")

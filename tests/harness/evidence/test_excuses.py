@@ -64,6 +64,7 @@ def test_a_restarted_node_without_clients_is_not_taken_for_recovered(run):
     assert (results["verdict"], "n3" in results["warnings"]["silent"]) == ("valid", True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("adapter", "flaw", "nodes", "objections", "excused"),
     [

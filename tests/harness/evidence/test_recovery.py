@@ -53,7 +53,8 @@ def test_followers_that_served_only_reads_must_serve_them_again(run):
     assert "n1" in results["reason"]
 
 
-@pytest.mark.parametrize("flaw", ["exits", pytest.param("listens", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("flaw", ["exits", "listens"])
 def test_a_node_that_opens_its_port_and_then_exits_has_not_recovered(run, flaw):
     results = run("Plain", RESTART, tuning=f"flaw={flaw}", recovery_timeout=1)
     assert list_objections(results) == UNRECOVERED

@@ -13,7 +13,7 @@ def run(**options):
     return simulate(**{"system": relay_store.__file__, "seed": 1, "nodes": 3, "rate": 30, "time_limit": 1, **options})
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("removed", "linger", "verdict"),
     [("read-cache", "2s", "invalid"), ("read-cache", "0", "valid"), ("refuse", "2s", "valid")],

@@ -210,7 +210,7 @@ def test_io_errors_are_injected_although_the_system_has_no_failover(command):
         assert "has_failover" in results["warnings"]["failover"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(("adapter", "learns"), [("Operated", True), ("Declared", False)])
 def test_only_the_first_wait_for_a_failover_is_in_vain_unless_the_adapter_promises_one(adapter, learns):
     system = SYSTEM.replace(":Operated", f":{adapter}")

@@ -351,9 +351,9 @@ def test_an_operation_that_never_worked_need_not_recover(run_store, workload, ai
     assert not find_confirmed_nodes(run, kind)
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("workload", sweep(["register", "set", "list-append"]))
-@pytest.mark.parametrize("nodes", sweep([1, 3]))
+@pytest.mark.slow
+@pytest.mark.parametrize("workload", ["register", "set", "list-append"])
+@pytest.mark.parametrize("nodes", [1, 3])
 def test_an_audit_outlasts_a_node_that_is_expected_to_exit_regularly(run_store, nodes, workload):
     node = f"n{nodes}"
     run = run_store(workload, ailment="wears-out", nodes=nodes, scenario=restart(node), concurrency="18", rate=100)

@@ -105,18 +105,16 @@ def assert_failed(run, check):
 # -- damage that no examination sees
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("adapter", "defect", "victim"),
-    sweep(
-        [
-            ("ForwardingStore", "memory", "n3"),
-            ("ForwardingStore", "disk", "n3"),
-            ("WithoutTransfer", "memory", "n3"),
-            ("WithoutTransfer", "disk", "n2"),
-            ("WithoutFailover", "disk", "n1"),
-        ],
-        few=2,
-    ),
+    [
+        ("ForwardingStore", "memory", "n3"),
+        ("ForwardingStore", "disk", "n3"),
+        ("WithoutTransfer", "memory", "n3"),
+        ("WithoutTransfer", "disk", "n2"),
+        ("WithoutFailover", "disk", "n1"),
+    ],
 )
 def test_damage_to_one_copy_is_found(run_store, adapter, defect, victim):
     run = run_store(adapter, defect=defect, victim=victim)

@@ -62,6 +62,7 @@ def test_the_call_is_stopped_and_may_crash_its_node():
     assert run.results.audit.keys_by_node["n2"] == run.results.audit.keys
 
 
+@pytest.mark.slow
 def test_the_call_follows_another_failure_of_the_audit():
     run = play("deaf", *complete("n2"), *crash_during("n2"))
     failed = {each.topic for each in run.results.audit.obligations if each.outcome == "failed"}

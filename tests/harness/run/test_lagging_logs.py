@@ -46,7 +46,8 @@ def list_catch_up_updates(run):
     return list(takewhile(lambda event: event.f == "write", invocations))
 
 
-@pytest.mark.parametrize("shape", sweep(["pushed", "batched", "trailing"], few=1))
+@pytest.mark.slow
+@pytest.mark.parametrize("shape", ["pushed", "batched", "trailing"])
 def test_a_follower_that_needs_updates_gets_them(run_store, shape):
     assert run_store(shape, workload=UNAUDITED).verdict == "invalid"
     run_store(shape).assert_valid()
@@ -65,6 +66,7 @@ def test_a_follower_that_catches_up_by_itself_gets_no_update(run_store, shape):
     assert not list_catch_up_updates(run)
 
 
+@pytest.mark.slow
 def test_a_stuck_follower_fails_after_a_few_updates_of_new_keys(run_store):
     run = run_store("stuck")
     assert run.verdict == "invalid"

@@ -117,6 +117,7 @@ def test_an_undeclared_quota_only_warns_and_names_the_attribute(run_store):
     assert "max_keys" in outcome.warnings["audit"]
 
 
+@pytest.mark.slow
 def test_a_store_that_can_create_no_key_is_invalid_and_the_reason_names_the_attribute(run_store):
     outcome = run_store("register/any/no-new-keys")
     assert outcome.run.verdict == "invalid", outcome
@@ -201,6 +202,7 @@ def test_a_run_that_overwrites_a_lagging_key_is_not_fully_checked(tmp_path, monk
     assert any(OLD_KEY in each for each in outcome.run.results.untried)
 
 
+@pytest.mark.slow
 def test_a_shard_that_stays_read_only_is_invalid(run_store):
     outcome = run_store("register/any/third-read-only")
     assert find_check(outcome).verdict == "invalid", outcome
@@ -398,6 +400,7 @@ def test_a_node_that_happens_to_have_the_first_keys_of_the_survey_does_not_owe_a
 # -- replicas that no longer work
 
 
+@pytest.mark.slow
 def test_a_dead_replica_is_invalid_and_the_reason_names_the_attribute(run_store):
     outcome = run_store(DEAD_REPLICA)
     assert outcome.run.verdict == "invalid", outcome

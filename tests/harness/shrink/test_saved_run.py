@@ -157,7 +157,7 @@ def shrunk(failure):
     return summary
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_every_report_says_what_the_saved_run_has(failure, shrunk):
     run = Path(shrunk.run)
     results = json.loads((run / "results.json").read_text())
@@ -169,7 +169,7 @@ def test_every_report_says_what_the_saved_run_has(failure, shrunk):
     assert all("\n".join(render_comparison(shrunk)[:3]) in text for text in texts)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_stored_summary_is_not_trusted_and_may_be_old(failure, shrunk):
     file = Path(shrunk.run, SUMMARY)
     stored = json.loads(file.read_text())

@@ -68,6 +68,7 @@ def test_simulate_rejects_what_the_command_rejects(tmp_path, revision):
     assert run.test.behaviour_revision == CURRENT
 
 
+@pytest.mark.slow
 @needs_programs
 def test_a_marker_with_pinned_seeds_rejects_it_too(pytester, session):
     write_tests(pytester, mark("test_it", {**FROZEN, "seeds": [1, 2]}))

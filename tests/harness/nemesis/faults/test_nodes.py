@@ -27,7 +27,7 @@ from splitbrain.harness.systems.support import changes_singly, find_lacking
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import SUPPORT
-from support.plugins.sweeps import pairs, sweep
+from support.plugins.sweeps import sweep
 from support.processes.local_commands import run_command
 from support.toys import paxos
 
@@ -82,7 +82,7 @@ def test_a_node_that_ignores_sigterm_is_killed_and_the_results_say_so(run):
     assert row.nodes[0] in done.results.warnings["shutdown"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(("reaction", "failed"), [("crash", {"exits"}), ("panic", {"exits"}), ("fail", set())])
 def test_only_a_crash_during_a_shutdown_fails_the_run(run, reaction, failed):
     assert (
@@ -100,7 +100,7 @@ def test_the_built_in_raft_survives_shutdowns():
 BUGS = [("wipe", "missing-log=vote"), ("damage:truncate:file=log", "short-log=serve")]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(("nemesis", "bug"), BUGS)
 def test_a_node_that_serves_without_its_data_is_found(run, nemesis, bug):
     steps = ["start partition on n3", "wait 1s", "start kill on n1", f"start {nemesis} on n2", "stop partition"]
@@ -109,8 +109,8 @@ def test_a_node_that_serves_without_its_data_is_found(run, nemesis, bug):
     run(scenario=steps, seed=3, time_limit=1).assert_valid()
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("nemesis", sweep(["wipe", "damage:truncate", "damage:flip", "damage:delete:file=log"], few=2))
+@pytest.mark.slow
+@pytest.mark.parametrize("nemesis", ["wipe", "damage:truncate", "damage:flip", "damage:delete:file=log"])
 def test_a_node_that_recovers_is_hit_again_but_never_with_another(run, nemesis):
     done = run(nemesis=nemesis, time_limit=4)
     done.assert_valid()
@@ -119,7 +119,7 @@ def test_a_node_that_recovers_is_hit_again_but_never_with_another(run, nemesis):
     assert all(earlier.end <= later.begin for earlier, later in pairwise(done.results.faults))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_wiped_node_gets_its_files_and_setup_commands_again(run):
     done = run("WithSetup", scenario=["wait 0.5s", "start wipe on n2", "stop wipe"], time_limit=0.1)
     done.assert_valid()
@@ -142,7 +142,7 @@ def test_if_a_majority_refuses_the_verdict_is_unknown(run):
     assert (done.verdict, done.results.checks["recovery"].verdict) == ("unknown", "unknown")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_node_that_refuses_is_replaced_if_members_can_change(run):
     done = run("Members", nemesis="damage:truncate:file=log", tuning="short-log=refuse", time_limit=6)
     done.assert_valid()
@@ -152,7 +152,7 @@ def test_a_node_that_refuses_is_replaced_if_members_can_change(run):
     assert node in done.results.warnings["damage"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_the_crash_of_an_undamaged_node_still_counts(run):
     steps = ["wait 0.5s", "start wipe on n1", "wait 1s", "start crash on n2"]
     assert "exits" in run("Controlled", scenario=steps, time_limit=0.1).results.failed_checks
@@ -172,7 +172,7 @@ def test_a_pattern_that_matches_no_file_is_inconclusive(run):
     assert "*.wal" in done.results.checks["nemesis"].reason
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_recorded_damage_is_repeated(run):
     first = run(nemesis="damage:flip:file=l[o]?")
     again = run(nemesis=None, schedule=first.schedule)
@@ -302,12 +302,10 @@ def test_a_skipped_fault_is_tried_again(run):
 # -- members
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.rotated
-@pytest.mark.parametrize(
-    ("adapter", "kind"),
-    pairs([("Members",), ("LateMembers",), ("SlowMembers",)], [("remove",), ("add",), ("replace",)]),
-)
+@pytest.mark.parametrize("adapter", ["Members", "LateMembers", "SlowMembers"])
+@pytest.mark.parametrize("kind", ["remove", "add", "replace"])
 def test_two_methods_are_enough_to_change_members(run, adapter, kind):
     done = run(adapter, nemesis=f"membership:{kind}", time_limit=2)
     done.assert_valid()

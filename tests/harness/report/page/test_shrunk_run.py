@@ -129,7 +129,7 @@ def test_a_liveness_failure_shows_what_repeats(tmp_path):
     assert diagram.rows[-1].kind == "violation"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("tuning", ["snapshot-entries=20", "reads=lease"])
 def test_recording_does_not_change_a_run(tmp_path, tuning):
     test = define_case(seed=3, nemesis="all", time_limit=4, rate=30, tuning=tuning)
