@@ -51,6 +51,9 @@ CREATE TABLE IF NOT EXISTS folders (folder TEXT PRIMARY KEY, modified_ns INTEGER
 """
 """The searchable columns are stored apart from the encoded rows, so that a search reads only a fraction of the file."""
 
+_PRIMARY_KEYS = ("run TEXT PRIMARY KEY", "folder TEXT PRIMARY KEY")
+"""Each table of a catalogue, in any schema, has one of these in its definition."""
+
 _DROP_TABLES = "DROP TABLE IF EXISTS runs; DROP TABLE IF EXISTS rows; DROP TABLE IF EXISTS folders;"
 
 _FOLDER = "substr(run, 1, instr(run, '/') - 1)"
@@ -437,17 +440,26 @@ def _connect_in_memory() -> sqlite3.Connection:
     return _connect(":memory:")
 
 
+class _ForeignDatabaseError(sqlite3.DatabaseError):
+    """The error for a database that has the catalogue's name, but none of its tables."""
+
+
 def _is_corruption(error: sqlite3.DatabaseError) -> bool:
     """Return whether the error was caused by the file's content, as opposed to its directory, the disk or a lock."""
+    if isinstance(error, _ForeignDatabaseError):
+        return False
     name = getattr(error, "sqlite_errorname", None)
     return name is None or name.startswith(_CORRUPTION_ERRORS)
 
 
 _CORRUPTION_ERRORS = (
-    *("SQLITE_CORRUPT", "SQLITE_NOTADB", "SQLITE_FORMAT", "SQLITE_IOERR_SHORT_READ"),
+    *("SQLITE_CORRUPT", "SQLITE_FORMAT", "SQLITE_IOERR_SHORT_READ"),
     *("SQLITE_ERROR", "SQLITE_SCHEMA", "SQLITE_CONSTRAINT", "SQLITE_MISMATCH", "SQLITE_TOOBIG"),
 )
-"""Prefixes of errors caused by the file's content; SQLITE_ERROR is a missing table or column."""
+"""Prefixes of errors caused by the file's content; SQLITE_ERROR is a missing table or column.
+
+SQLITE_NOTADB is not among them, since such a file may be the user's.
+"""
 
 
 def _require_safe_file(file: Path) -> None:
@@ -471,9 +483,13 @@ def _require_safe_file(file: Path) -> None:
 def _initialize_schema(connection: sqlite3.Connection, path: Path | str) -> None:
     """Configure a new connection, and recreate the tables if their schema is outdated.
 
-    Raises `sqlite3.DatabaseError` if the file has triggers or views, and `UsageError` if its schema is newer.
+    Raises `sqlite3.DatabaseError` if the file is no catalogue or has triggers or views, and `UsageError` if its schema
+    is newer.
     """
     connection.execute("PRAGMA trusted_schema = OFF")
+    definitions = [str(sql) for (sql,) in connection.execute("SELECT sql FROM sqlite_master")]
+    if definitions and not any(key in definition for definition in definitions for key in _PRIMARY_KEYS):
+        raise _ForeignDatabaseError("not a catalogue of splitbrain")
     if connection.execute("SELECT 1 FROM sqlite_master WHERE type IN ('trigger', 'view')").fetchone() is not None:
         raise sqlite3.DatabaseError("unexpected triggers or views")
     (schema,) = connection.execute("PRAGMA user_version").fetchone()

@@ -200,7 +200,7 @@ def _sql(path, text):
         connection.executescript(text)
 
 
-BREAKS = [_garbage, _empty, _truncated, _torn, _without_tables, _without_a_column, _with_nonsense_for_rows]
+BREAKS = [_empty, _truncated, _torn, _without_tables, _without_a_column, _with_nonsense_for_rows]
 
 
 @pytest.mark.integration
@@ -219,6 +219,17 @@ def test_a_broken_catalogue_is_made_anew_from_the_runs_and_that_is_said(splitbra
         assert f"{path}: " in err
         assert "rebuilt from the runs" in err
     assert splitbrain("runs", "--json")[1:] == (out, ""), "it is sound again"
+
+
+@pytest.mark.parametrize("make", [_garbage, lambda path: _sql(path, "CREATE TABLE runs (distance)")])
+def test_a_file_of_the_user_with_its_name_stays_as_it_is(splitbrain, tmp_path, make):
+    assert splitbrain(*RUN, "--seed", "1")[0] == 0
+    path = tmp_path / "store" / catalogue.FILE
+    path.unlink(missing_ok=True)
+    make(path)
+    before = path.read_bytes()
+    code, out, _ = splitbrain("runs", "--json")
+    assert (code, json.loads(out)["counts"], path.read_bytes()) == (0, {"valid": 1}, before)
 
 
 def test_where_no_catalogue_can_be_kept_runs_are_listed_all_the_same(splitbrain, tmp_path, monkeypatch):
