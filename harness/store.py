@@ -14,7 +14,7 @@ import os
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from itertools import count
 from pathlib import Path
 
@@ -209,7 +209,7 @@ def create_run_directory(
     if (store / name).is_symlink():
         raise UsageError(f"{store / name}: a symbolic link; remove it, since splitbrain never writes through a link")
     try:
-        path = _make_unique_directory(store.resolve() / name, stamp(now))
+        path = _make_unique_directory(store.resolve() / name, now or datetime.now(UTC))
     except OSError as error:
         raise UsageError(f"--store {store}: {error.strerror}; name a writable directory") from error
     _update_link(store.resolve() / "current", path, say)
@@ -237,16 +237,20 @@ def claim_directory(store: Path, path: Path) -> RunDirectory:
     return directory
 
 
-def _make_unique_directory(parent: Path, stamp: str) -> Path:
-    """Create and return a directory that did not exist: two runs may start in the same millisecond."""
+def _make_unique_directory(parent: Path, now: datetime) -> Path:
+    """Create and return a directory that did not exist: two runs may start in the same millisecond.
+
+    Its name is only a time, so that pruning can tell it from a run that the user has renamed.
+    """
     parent.mkdir(parents=True, exist_ok=True)
-    for suffix in ("", *(f"-{number}" for number in range(2, 1000))):
+    for delay_ms in range(1000):
+        path = parent / stamp(now + timedelta(milliseconds=delay_ms))
         try:
-            (parent / (stamp + suffix)).mkdir()
+            path.mkdir()
         except FileExistsError:
             continue
-        return parent / (stamp + suffix)
-    raise FileExistsError(17, "a thousand runs began in one millisecond", str(parent))
+        return path
+    raise FileExistsError(17, "a thousand runs began in one second", str(parent))
 
 
 def _update_link(link: Path, target: Path, say: Say) -> None:

@@ -439,7 +439,7 @@ def _find_campaigns(store: Path) -> Iterator[_Candidate]:
     genuine = [entry for entry in directories if not entry.is_damaged or _has_runs(entry.campaign.path)]
     last = {entry.plan: entry for entry in genuine}
     for entry in genuine:
-        if not re.fullmatch(rf"{re.escape(entry.plan)}-{STAMP}", entry.campaign.name):
+        if entry.is_renamed or not re.fullmatch(rf"{re.escape(entry.plan)}-{STAMP}", entry.campaign.name):
             continue
         is_last = entry is last[entry.plan]
         earlier = [other.campaign.path for other in genuine if other.plan == entry.plan][:-1] if is_last else []
@@ -453,7 +453,7 @@ def _has_runs(campaign: Path) -> bool:
 def _find_standalone_runs(store: Path, now: float) -> Iterator[_Candidate]:
     """Yield the runs of `splitbrain run` that have ended, or have written nothing for a day."""
     for run in store.glob("[!.]*/*T*Z*"):
-        is_run = re.fullmatch(rf"{STAMP}(-\d+)?", run.name) and run.resolve() == run and has_definition(run)
+        is_run = re.fullmatch(STAMP, run.name) and run.resolve() == run and has_definition(run)
         # A run in any other folder was put there by the user.
         if is_run and run.parent.name.removesuffix("-shrunk") == read_test_name(run):
             mtimes = [(run / name).stat().st_mtime for name in (DEFINITION, HISTORY) if (run / name).exists()]

@@ -112,3 +112,9 @@ def save_rows(store, *rows):
         save(run / "job.json", {"campaign": row.campaign, "job": row.job, "cell": msgspec.to_builtins(row.cell),
                                 "seed": row.seed, "attempt": 1, "began": row.began})  # fmt: skip
         save(run / "row.json", row)
+
+
+def record_name(copy, original_name):
+    """Make the copy of a campaign look as if splitbrain had created it under its present name."""
+    for file in (*copy.glob("*.json"), *copy.glob("*/job.json"), *copy.glob("*/row.json")):
+        file.write_text(file.read_text().replace(original_name, copy.name))

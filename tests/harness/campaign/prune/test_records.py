@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, the_campaign
+from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, record_name, the_campaign
 
 FAILING = (*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}")
 VALID = (*SHORT, "--seeds", "2")
@@ -22,6 +22,7 @@ def add(splitbrain, shared_store):
     def add(options, day, plan="night"):
         source = the_campaign(shared_store(*options))
         path = Path(shutil.copytree(source, f"store/{plan}-197001{day:02d}T000000.000Z", symlinks=True))
+        record_name(path, source.name)
         definition = json.loads((path / "campaign.json").read_text())
         definition["began"] = day * 86400.0
         definition["plan"]["name"] = plan

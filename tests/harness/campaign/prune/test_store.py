@@ -19,8 +19,9 @@ from splitbrain.harness.campaign.prune import retention
 from splitbrain.harness.campaign.prune.store import prune_store
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import stamp
+from splitbrain.harness.stored_runs.run import read_test_name
 from support import ROOT
-from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
+from support.runs.campaigns import BROKEN, SEEN_BROKEN, SHORT, record_name, summary, the_campaign
 
 DAY_S = 86400
 
@@ -38,6 +39,7 @@ def night(shared_store, store):
     def night(days_ago, failed=False, plan="night"):
         began = time.time() - days_ago * DAY_S
         path = shutil.copytree(original, store / f"{plan}-{stamp(datetime.fromtimestamp(began, UTC))}", symlinks=True)
+        record_name(path, original.name)
         definition = json.loads((path / "campaign.json").read_text())
         definition |= {"began": began, "plan": {**definition["plan"], "name": plan}}
         (path / "campaign.json").write_text(json.dumps(definition))
@@ -378,8 +380,10 @@ def test_mistakes_are_refused_in_one_line(splitbrain, words, said):
 def test_what_the_user_has_copied_to_a_name_of_their_own_stays(night, store, plan):
     old = night(40)
     night(1)
-    copies = [shutil.copytree(old, store / name) for name in ("keep-this", f"{old.name}.bak")]
+    copies = [shutil.copytree(old, store / name) for name in ("keep-this", f"{old.name}.bak", f"night-{stamp()}")]
     copies.append(shutil.copytree(old / "000-1", store / "saved" / stamp(), ignore=shutil.ignore_patterns(*OF_A_JOB)))
+    numbered = store / read_test_name(copies[-1]) / f"{stamp()}-4711"
+    copies.append(shutil.copytree(copies[-1], numbered))
     before = [files(copy) for copy in copies]
     prune_store(store, StoreBudget(days=1e-9, disk_mb=1e-6), time.time() + DAY_S, print, plan=plan)
     assert not old.exists()
