@@ -6,7 +6,6 @@ The criteria for passing are in `harness.campaign.gate.decision`.
 from __future__ import annotations
 
 import os
-import re
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
@@ -251,20 +250,19 @@ class GateRunner:
         They would be mistaken for new ones if the gate never ran. Raises `UsageError`, and removes nothing, if another
         file has the name of a report.
         """
+        from splitbrain.harness.report.campaign.examples import MAX_EXAMPLES, name_image
+
         if (to := self._options.to) is None:
             return
         names = [REPORTS[kind] for kind in self._reports]
         for name in names:
             require_replaceable(to / name, _find_report_kind(name), "--to")
+        if "images" in self._reports:
+            names += map(name_image, range(2, MAX_EXAMPLES + 1))
         for name in names:
-            pattern = re.escape(name).replace("1", r"\d+")
-            for path in to.glob("*"):
-                if (
-                    re.fullmatch(pattern, path.name)
-                    and path.is_file()
-                    and is_replaceable(path, _find_report_kind(name))
-                ):
-                    self._terminal.best_effort(str(path), path.unlink)
+            path = to / name
+            if path.is_file() and is_replaceable(path, _find_report_kind(name)):
+                self._terminal.best_effort(str(path), path.unlink)
 
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> GateResult:
         """Check that the campaign is complete, evaluate `gate` on its runs, print notices, and return the result."""

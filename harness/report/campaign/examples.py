@@ -51,6 +51,10 @@ def _read_check_details(run: Path, signature: Signature | None) -> list[str]:
     return [] if check is None else [*check.detail.splitlines()[:_MAX_DETAIL_LINES], check.reason]
 
 
+def name_image(number: int) -> str:
+    return f"failure-{number}.png"
+
+
 def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) -> list[Path]:
     """Write an image of each of the first `MAX_EXAMPLES` failures as `failure-1.png` and so on, and return the files.
 
@@ -62,7 +66,7 @@ def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) 
     files = []
     for number, failure in enumerate(failures[:MAX_EXAMPLES], 1):
         run_report = build_report(store / failure.example.run, signature=failure.signature)
-        files.append(directory / f"failure-{number}.png")
+        files.append(directory / name_image(number))
         require_replaceable(files[-1], ".png", "--report images")
         save_image(run_report.data, f"{failure.title}, seed {failure.example.seed}", files[-1])
     return files
