@@ -86,7 +86,7 @@ def _find_problem(record: RunRecord, definition: Definition, jobs: Mapping[str, 
     job = jobs.get(key)
     assignment = record.assignment
     if job is None:
-        return "not in the plan"
+        return "not in the plan; move it out of the campaign"
     if assignment is None:
         return record.problem
     if (assignment.campaign, assignment.job, assignment.attempt) != (definition.campaign, key, attempt):

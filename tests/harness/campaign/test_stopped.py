@@ -65,6 +65,16 @@ def test_resuming_and_merging_check_a_stopped_run(splitbrain, campaign_of, comma
 
 
 @pytest.mark.slow
+def test_a_copy_of_a_stopped_run_stays_as_it_is(splitbrain, campaign_of):
+    run = campaign_of(*ONE_RUN) / "000-1"
+    stop(run, has_violation=True)
+    copy = shutil.copytree(run, run.with_name("first-try"))
+    before = {path: path.lstat().st_mtime_ns for path in copy.rglob("*")}
+    assert splitbrain("campaign", "--resume", "--gate")[0] == 1
+    assert {path: path.lstat().st_mtime_ns for path in copy.rglob("*")} == before
+
+
+@pytest.mark.slow
 def test_a_history_that_cannot_be_checked_keeps_the_gate_from_passing(splitbrain, campaign_of):
     run = campaign_of(*ONE_RUN) / "000-1"
     stop(run, has_violation=False)
