@@ -263,7 +263,7 @@ def _update_link(link: Path, target: Path, say: Say) -> None:
     try:
         link.parent.mkdir(parents=True, exist_ok=True)
         if link.exists() and not _is_run(link):
-            say(f"{link} does not point to {target}, because splitbrain has not made it")
+            say(f"{link} is no run, so it stays as it is; remove it to get a link to {target}")
             return
         if link.exists() and not link.is_symlink():
             say(f"{link} was not a link; renamed to {_rename_to_unused(link)}")
@@ -276,7 +276,9 @@ def _update_link(link: Path, target: Path, say: Say) -> None:
 
 
 def _is_run(path: Path) -> bool:
-    """Return whether the path leads to a run, which may be too new to have any files."""
+    """Return whether the path leads to a run, which may be too new to have any files, or may have been emptied."""
+    if path.is_symlink() and path.is_dir() and not any(path.iterdir()):
+        return True
     return (path / DEFINITION).exists() or re.match(STAMP, path.resolve().name) is not None
 
 

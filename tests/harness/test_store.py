@@ -158,6 +158,14 @@ def test_what_the_user_has_put_in_the_place_of_a_link_stays(tmp_path, name, make
     assert (place.lstat().st_ino, len(said)) == (before.st_ino, 1)
 
 
+def test_a_link_to_a_run_that_the_user_has_emptied_is_updated(tmp_path):
+    claim_directory(tmp_path, tmp_path / "out").finish(print)
+    assert (tmp_path / "latest").resolve() == tmp_path / "out"
+    directory = create_run_directory(tmp_path, "a", NOON)
+    directory.finish(print)
+    assert (tmp_path / "latest").resolve() == directory.path
+
+
 def test_a_link_that_cannot_be_made_is_said_and_nothing_else(tmp_path, monkeypatch):
     said = []
 
