@@ -24,7 +24,7 @@ from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.stored_runs.jobs import Cell, Job
 from splitbrain.harness.stored_runs.legacy import upgrade_text
 from splitbrain.harness.stored_runs.row import Row
-from splitbrain.harness.stored_runs.verification import RunRecord, find_missing_file, parse_run_name, read_record
+from splitbrain.harness.stored_runs.verification import RunRecord, find_missing_file, read_record
 
 
 class Completeness(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,14 +82,13 @@ def check_completeness(campaign: CampaignDirectory, before_summary: bool = False
 
 def _find_problem(record: RunRecord, definition: Definition, jobs: Mapping[str, Job]) -> str | None:
     """Return an error message if a run's files are damaged or missing, or it does not belong to this campaign."""
-    key, attempt = parse_run_name(record.run.name)
-    job = jobs.get(key)
+    job = jobs.get(record.job)
     assignment = record.assignment
     if job is None:
         return "not in the plan; move it out of the campaign"
     if assignment is None:
         return record.problem
-    if (assignment.campaign, assignment.job, assignment.attempt) != (definition.campaign, key, attempt):
+    if not record.belongs_to(definition.campaign):
         return "job.json belongs to another run"
     if (assignment.cell, assignment.seed) != (job.cell, job.seed):
         return "the cell or seed in job.json differs from the plan"

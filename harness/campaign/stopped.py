@@ -31,7 +31,7 @@ from splitbrain.harness.stored_runs.files import load_assignment
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.secrets import read_secrets
 from splitbrain.harness.stored_runs.statistics import read_facts
-from splitbrain.harness.stored_runs.verification import build_row_from_results, parse_run_name, read_record
+from splitbrain.harness.stored_runs.verification import build_row_from_results, read_record
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -59,12 +59,11 @@ class StoppedRuns:
 
     def _list_rows(self) -> Iterator[Row]:
         campaign = self._campaign
+        name = campaign.definition().campaign
         for record in map(read_record, campaign.runs()):
             row = record.row
-            if record.problem is not None or record.assignment is None:
+            if record.problem is not None or record.assignment is None or not record.belongs_to(name):
                 continue
-            if parse_run_name(record.run.name) != (record.assignment.job, record.assignment.attempt):
-                continue  # the user's copy
             if row is None and not campaign.finished:
                 row = recover_killed_run(campaign.store, record.run, record.assignment)
             if row is not None and (row.awaits_check or (row.verdict is Outcome.INTERRUPTED and not campaign.finished)):

@@ -59,8 +59,10 @@ def could_expand_to(recorded: str, given: str) -> bool:
 def fits_around_gaps(parts: list[str], text: str) -> bool:
     """Return whether the text consists of the parts, with at least one character between each and the next."""
     first, *rest = parts
-    if not rest or not text.startswith(first):
-        return [text] == parts
+    if not rest:
+        return text == first
+    if not text.startswith(first):
+        return False
     *middle, last = rest
     position = len(first)
     for part in middle:
