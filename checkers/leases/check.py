@@ -56,7 +56,8 @@ class LeaseCheck(NamedTuple):
         span = TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
         clocks = _list_wrong_clocks(history)
         results = list(self._check_keys(history, clocks, span))
-        if not any(op.returned for result in results for op in result.relevant):
+        is_decided = all(result.verdict is not Verdict.UNKNOWN for result in results)
+        if is_decided and not any(op.returned for result in results for op in result.relevant):
             return build_empty_result(len(history))
 
         key_count = len(history.columns.keys)

@@ -73,7 +73,8 @@ class InvariantViolation(msgspec.Struct, frozen=True):
 class InvariantResult(msgspec.Struct, frozen=True):
     """The result of a check, with the first violation of each property. `records` is the number of records read.
 
-    If there are violations, `clock` names the clock that all traces share, if they do.
+    If there are violations, `clock` names the clock that all traces share, if they do. Otherwise, `is_unreadable` says
+    whether the check had to stop before the end of the traces.
     """
 
     verdict: Verdict
@@ -82,6 +83,7 @@ class InvariantResult(msgspec.Struct, frozen=True):
     records: int
     note: str = ""
     clock: str | None = None
+    is_unreadable: bool = False
 
     def render(self) -> str:
         """Format the violations with their records, then the note. Omits the first heading, which is in `reason`."""
@@ -104,7 +106,9 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
     if their traces name the same clock.
     """
     files = {node: directory / node / TRACE for node in nodes}
-    absent = [node for node, file in files.items() if file.is_symlink() or not file.is_file()]
+    absent = [
+        node for node, file in files.items() if file.is_symlink() or not file.is_file() or not file.stat().st_size
+    ]
     traces = Traces({node: file for node, file in files.items() if node not in absent})
     findings: dict[Finding, tuple[Sequence[int], dict[str, object]]] = {}
     gaps = TraceGaps(nodes)
@@ -112,10 +116,11 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
     def report(finding: Finding, places: Sequence[int], **facts: object) -> None:
         findings.setdefault(finding, (places, facts))
 
-    problem = f"the trace of {' and of '.join(absent)} is missing" if absent else None
+    problem = f"the trace of {' and of '.join(absent)} is missing or empty" if absent else None
     records = 0
     note = ""
     clock = None
+    is_unreadable = True
     try:
         clock, batches = traces.open(has_drift)
         note = "" if clock else NO_SHARED_CLOCK_NOTE
@@ -125,6 +130,7 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
             gaps.observe(batch)
             rules.observe(batch)
         rules.finish()
+        is_unreadable = False
         problem = problem or "; ".join(gaps.describe(findings)) or None
     except TraceError as error:
         problem = str(error)
@@ -144,9 +150,8 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
         reason = f"Raft's invariants do not hold. {violations[0]}."
         return InvariantResult(Verdict.INVALID, reason, violations, records, note, clock)
     if problem is not None:
-        return InvariantResult(
-            Verdict.UNKNOWN, f"Raft's invariants are not known to hold: {problem}", (), records, note
-        )
+        reason = f"Raft's invariants are not known to hold: {problem}"
+        return InvariantResult(Verdict.UNKNOWN, reason, (), records, note, is_unreadable=is_unreadable)
     return InvariantResult(
         Verdict.VALID, f"Raft's invariants hold in {records} records of {len(nodes)} nodes", (), records, note
     )

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.raft.check import InvariantViolation, check_invariants
+from splitbrain.checkers.raft.check import InvariantResult, InvariantViolation, check_invariants
 from splitbrain.harness.checks.outcome import Check, CheckFailure, broken_invariants, crashed_check, failed_check
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nodes.runtime import Origin
@@ -23,9 +23,17 @@ class _Timed(msgspec.Struct):
 def check_raft_invariants(traces: Path, nodes: Sequence[Node], origin: Origin | None = None) -> Check:
     """Check Raft's invariants over the traces of the nodes. The verdict is unknown if the checker crashes."""
     try:
-        outcome = check_invariants(traces, nodes, has_drift=origin is not None and not origin.clock)
+        outcome = check_traces(traces, nodes, origin)
     except Exception as error:  # noqa: BLE001 - reported as an unknown verdict
         return crashed_check(error)
+    return describe_invariants(outcome, origin)
+
+
+def check_traces(traces: Path, nodes: Sequence[Node], origin: Origin | None) -> InvariantResult:
+    return check_invariants(traces, nodes, has_drift=origin is not None and not origin.clock)
+
+
+def describe_invariants(outcome: InvariantResult, origin: Origin | None) -> Check:
     if not outcome.violations:
         return Check(outcome.verdict, outcome.reason, outcome.render())
     first, *others = outcome.violations

@@ -24,7 +24,7 @@ from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.agent.log_search.stream import CHUNK_BYTES, LogSearch, SearchedLog, Stream
 from splitbrain.harness.checks.doubts import apply_doubts
 from splitbrain.harness.checks.history import build_history, describe_result, require_result
-from splitbrain.harness.checks.invariants import check_raft_invariants
+from splitbrain.harness.checks.invariants import check_traces, describe_invariants
 from splitbrain.harness.checks.judge import count_operations
 from splitbrain.harness.checks.logs import FetchedLogs, check_log_patterns
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
@@ -108,7 +108,7 @@ def begin_checkpoint(test: Test, system: System | None, run: Path) -> Checkpoint
 def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event], run: Path) -> Results | None:
     """Return the results of the run if it is invalid, or None if it shows no violation.
 
-    Raises `UndecidedError`, or whatever the workload's check raises. Imports the test's workload, but not its system.
+    Raises `UndecidedError`, or whatever a checker raises. Imports the test's workload, but not its system.
     """
     known = checkpoint.results
     workload = test.configure_workload(checkpoint.versions, checkpoint.isolation)
@@ -209,9 +209,14 @@ def measure_logs(run: Path, nodes: Sequence[str], logs: Sequence[str]) -> dict[s
 
 
 def _check_traces(test: Test, checkpoint: Checkpoint, run: Path) -> Check:
+    """Check Raft's invariants. Raises `UndecidedError` if a stored trace cannot be read."""
     if not checkpoint.has_traces:
         return _NO_VIOLATION
-    return check_raft_invariants(run, test.nodes, checkpoint.results.origin)
+    origin = checkpoint.results.origin
+    outcome = check_traces(run, test.nodes, origin)
+    if outcome.is_unreadable:
+        raise UndecidedError(outcome.reason)
+    return describe_invariants(outcome, origin)
 
 
 def _search_log(path: Path, size: int, patterns: Sequence[str]) -> SearchedLog:
@@ -247,7 +252,7 @@ def _check_logs(test: Test, checkpoint: Checkpoint, run: Path) -> Check:
     check = check_log_patterns(checkpoint.fatal_log_patterns, FetchedLogs(run, searched), checkpoint.results.excuses)
     # A run that was killed could not note where its logs have secrets, so no line of it may be quoted.
     if check.verdict is Verdict.UNKNOWN:
-        raise UndecidedError("a part of its logs was not searched, or a fault only may explain a fatal line")
+        raise UndecidedError("a part of its logs was not searched, or a fatal line may be due to a fault")
     if sizes is not None or not check.failures:
         return check
     violations = [each.violation for each in check.failures if isinstance(each.violation, DescribedViolation)]

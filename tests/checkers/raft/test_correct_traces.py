@@ -152,7 +152,7 @@ def test_a_kill_may_tear_the_last_record_of_any_life(led, torn):
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        (lambda lines: lines.clear(), "the trace of n2 is empty"),
+        (lambda lines: lines.clear(), "the trace of n2 is missing or empty"),
         (lambda lines: lines.pop(3), "the trace of n2 lacks records after line"),
         (lambda lines: lines.pop(0), "the trace of n2 lacks records after line 0"),
         (lambda lines: lines.insert(3, "{}\n"), "the trace of n2 is damaged after line 3"),

@@ -206,3 +206,29 @@ def test_traces_that_end_anywhere_show_only_real_violations(splitbrain, tmp_path
         trace = random.choice(traces)
         os.truncate(trace, int(trace.stat().st_size * random.uniform(0.6, 1)))
         assert judge(tmp_path / "correct", has_traces=True) is None
+
+    os.truncate(traces[0], 0)
+    assert judge(tmp_path / "correct", has_traces=True) is None
+    traces[1].write_bytes(b"damaged\n" + traces[1].read_bytes())
+    with pytest.raises(UndecidedError):
+        judge(tmp_path / "correct", has_traces=True)
+
+
+def test_a_run_that_has_not_written_its_traces_has_no_violation(tmp_path):
+    assert judge(tmp_path, has_traces=True) is None
+
+
+def test_leases_whose_check_ends_at_an_unanswered_key_leave_the_run_undecided():
+    def grant(process, key, return_time):
+        times = {"call_time": process, "return_time": return_time, "status": "ok" if return_time else "info"}
+        return splitbrain.Operation(process=process, f="acquire", key=key, value=process, lease=100, **times)
+
+    class OutOfTime(Register):
+        is_prefix_closed = True
+
+        def check(self, history, budget):
+            operations = [grant(0, "a", None), grant(1, "b", 5), grant(2, "b", 6)]
+            return splitbrain.check(operations, "lock", budget=Budget(seconds=0))
+
+    with pytest.raises(UndecidedError):
+        check(OutOfTime(), [])
