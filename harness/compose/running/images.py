@@ -41,6 +41,8 @@ _BUILT_VARIABLE = "SPLITBRAIN_BUILT_IMAGES"
 _BUILD_TIMEOUT_S = 3600.0
 _KEPT_DAYS = 7
 _IMAGE_CONTEXT = "docker-image://"
+_BUILDER_SETTINGS = ("Labels", "Image", "Hostname", "ArgsEscaped")
+"""The settings of an image that say how it was built, and so differ between two builds of the same source."""
 
 _FRONTEND = r"(?im)^\W*#\s*syntax\s*=\s*(\S+)"
 """The image that interprets a Dockerfile, as in `# syntax=docker/dockerfile:1`."""
@@ -63,7 +65,7 @@ async def ensure_images(engine: DockerEngine, say: Callable[[str], None], projec
 
     for suspect in suspects:
         current = built[plan.builds[suspect.builder]["image"]]
-        if suspect.layers != await engine.call("look at an image", partial(_read_layers, image=current)):
+        if suspect.content != await engine.call("look at an image", partial(_read_content, image=current)):
             raise UsageError(f"{project}: {suspect.describe_risk()}")
 
     tags = _share_tags(project, tags)
@@ -82,13 +84,13 @@ async def ensure_images(engine: DockerEngine, say: Callable[[str], None], projec
 class _Suspect(NamedTuple):
     """The team's image of the service `builder`, which a Dockerfile that cannot be read may name.
 
-    It does no harm if it has the same layers as our build of that service.
+    It does no harm if it has the same layers and settings as our build of that service.
     """
 
     why_unread: str
     builder: str
     tag: str
-    layers: list[str]
+    content: Model
 
     def describe_risk(self) -> str:
         advice = f"run `docker compose build {self.builder}`, or remove that image"
@@ -103,12 +105,15 @@ def _find_suspects(client: DockerClient, plan: _BuildPlan) -> list[_Suspect]:
         for builder, tag in plan.list_team_tags():
             if plan.is_other_build(name, builder):
                 with suppress(NotFound):
-                    suspects.append(_Suspect(why_unread, builder, tag, _read_layers(client, tag)))
+                    suspects.append(_Suspect(why_unread, builder, tag, _read_content(client, tag)))
     return suspects
 
 
-def _read_layers(client: DockerClient, image: str) -> list[str]:
-    return list(client.images.get(image).attrs["RootFS"].get("Layers", ()))
+def _read_content(client: DockerClient, image: str) -> Model:
+    """Return the layers of an image and its settings, such as `Env`, which a Dockerfile changes without a layer."""
+    details = client.images.get(image).attrs
+    settings = {name: value for name, value in details["Config"].items() if value and name not in _BUILDER_SETTINGS}
+    return {**settings, "Layers": details["RootFS"].get("Layers")}
 
 
 def _share_tags(project: Project, tags: Mapping[str, str]) -> dict[str, str]:

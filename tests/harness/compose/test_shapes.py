@@ -113,30 +113,33 @@ def test_an_image_is_based_on_the_current_source_of_another_service(tmp_path, ba
 
 
 @pytest.mark.rotated
-def test_a_remote_dockerfile_is_refused_while_it_may_name_an_outdated_image(tmp_path):
+@pytest.mark.parametrize("step", ["RUN echo {} > /message", "ENV MESSAGE={}"], ids=["layer", "setting"])
+def test_a_remote_dockerfile_is_refused_while_it_may_name_an_outdated_image(tmp_path, step):
     tag = f"team-{secrets.token_hex(4)}:1"
     (tmp_path / "base").mkdir()
-    (tmp_path / "base/Dockerfile").write_text(f"FROM {find_shell_image()}\nCOPY message /\n")
     (tmp_path / "Dockerfile").write_text(f"FROM {tag}\n")
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.org", "--git-dir=node.git", "--work-tree=."]
     for words in ("init --initial-branch=master", "add Dockerfile", "commit --message=first", "update-server-info"):
         subprocess.run([*git, *words.split()], cwd=tmp_path, check=True, timeout=60)
 
-    def build_base(message):
-        (tmp_path / "base/message").write_text(message)
+    def write_base(message):
+        (tmp_path / "base/Dockerfile").write_text(f"FROM {find_shell_image()}\n{step.format(message)}\n")
+
+    def build_base():
         on_engine(lambda client: client.images.build(path=str(tmp_path / "base"), tag=tag, rm=True))
 
-    build_base("old\n")
+    write_base("old")
+    build_base()
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)) as files:
         Thread(target=files.serve_forever).start()
         try:
-            node = server("cat /message", build=f"http://127.0.0.1:{files.server_port}/node.git")
+            node = server("cat /message || printenv MESSAGE", build=f"http://127.0.0.1:{files.server_port}/node.git")
             builder = job("true", image=tag, build="base", profiles=["build"])
             write(tmp_path, {"a": node, "base": builder}, section={"fatal_log_patterns": ["FATAL"]})
-            (tmp_path / "base/message").write_text("FATAL\n")
+            write_base("FATAL")
             refusal = run(tmp_path, "run", *COMPOSE, *CALM)
             assert (refusal.returncode, tag in refusal.stderr) == (254, True), refusal.stderr
-            build_base("FATAL\n")
+            build_base()
             assert list_objections(judge(tmp_path, *CALM)) == {"log-patterns": "invalid"}
         finally:
             files.shutdown()
