@@ -10,6 +10,7 @@ from msgspec import Struct
 from splitbrain.checkers.history import Event, Key
 from splitbrain.checkers.history.display import pluralize
 from splitbrain.harness.checks.obligations import EVERY_KEY, LEADER, MET, NEW_KEY, OLD_KEY, READS, RESTART, Obligation
+from splitbrain.harness.checks.topology import Topology, describe_topology
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
@@ -41,9 +42,11 @@ class Audit(Struct, frozen=True):
     """What the audits checked: first everything that earlier audits did not confirm, and then everything that the last
     audit checked.
     """
+    topology: Topology = Topology()
+    """Which nodes had to serve each kind of operation."""
 
 
-def summarize_obligations(test: Test, obligations: Iterable[Obligation]) -> Audit:
+def summarize_obligations(test: Test, obligations: Iterable[Obligation], topology: Topology) -> Audit:
     """Return what the obligations of an audit have looked at."""
     keys = 0
     keys_by_node = dict.fromkeys(test.nodes, 0)
@@ -55,7 +58,7 @@ def summarize_obligations(test: Test, obligations: Iterable[Obligation]) -> Audi
             keys_by_node |= dict.fromkeys(obligation.nodes, obligation.keys)
         if obligation.kind and obligation.topic != LEADER and (obligation.outcome == MET or obligation.keys):
             successes[obligation.kind].update(obligation.nodes)
-    return Audit(keys, keys_by_node, _sort_successes(test, successes))
+    return Audit(keys, keys_by_node, _sort_successes(test, successes), topology=topology)
 
 
 def _sort_successes(test: Test, successes: Mapping[str, Collection[Node]]) -> dict[str, list[Node]]:
@@ -113,9 +116,8 @@ def describe_audit(audit: Audit) -> str:
         place = "every node" if len(nodes) == node_count > 1 else ", ".join(nodes)
         kinds_by_place[place].append(kind)
     successes = [f"{', '.join(kinds)} succeeded at {place}" for place, kinds in kinds_by_place.items()]
-    return "; ".join(
-        [f"{keys} read through {through}", *successes, *_describe_samples(audit), *_describe_copies(audit)]
-    )
+    clauses = [f"{keys} read through {through}", *successes, *_describe_samples(audit), *_describe_copies(audit)]
+    return "; ".join([*clauses, *(describe_topology(audit.topology) if node_count > 1 else ())])
 
 
 def _list_met(audit: Audit, topic: str) -> list[Obligation]:

@@ -69,6 +69,4 @@ def _describe_unread(observations: RunObservations) -> str | None:
     preload = observations.preloaded
     if preload is not None and last.read_preloaded < len(preload.keys):
         return f"only {last.read_preloaded} of {len(preload.keys)} preloaded keys were read at the end"
-    if nodes := ", ".join(last.findings.without_final_reads):
-        return f"final reads failed at {nodes}, so the replicas may differ"
     return None

@@ -74,11 +74,6 @@ class Lag(Struct, frozen=True):
     evidence: Evidence | None = None
 
 
-def doubt_order(problem: str) -> str:
-    """Return the message for a missing update that another update may have replaced."""
-    return f"it seems that {problem}, but the system may have ordered the updates differently"
-
-
 class Findings(Struct, frozen=True, kw_only=True):
     """The result of a stage of an examination. The results of several stages are added with `+`."""
 
@@ -96,8 +91,6 @@ class Findings(Struct, frozen=True, kw_only=True):
     """The keys that there was no time to read through every node."""
     updated_keys: frozenset[Key] = frozenset()
     """The preloaded keys that were read by updating them. A second such read would repeat the values of the first."""
-    without_final_reads: tuple[Node, ...] = ()
-    """The replicas that had to show that they have converged, but stopped answering."""
     replica_difference: str | None = None
     """A sentence on a key whose replicas differ. It explains a violation, and is no violation by itself."""
 
@@ -112,7 +105,6 @@ class Findings(Struct, frozen=True, kw_only=True):
             damaged=self.damaged | later.damaged,
             left_out=self.left_out | later.left_out,
             updated_keys=self.updated_keys | later.updated_keys,
-            without_final_reads=self.without_final_reads + later.without_final_reads,
             replica_difference=later.replica_difference or self.replica_difference,
         )
 
@@ -163,11 +155,6 @@ def report_unconfirmed(subject: str, message: str, advice: str, may_be_damage: b
     """
     gap = Gap(Effect.WARN, AUDIT, message, advice, may_be_damage=may_be_damage, name=f"{AUDIT}: {subject}")
     return Findings(gaps=(gap,))
-
-
-def report_suspicious(subject: str, message: str, node: Node) -> Findings:
-    """Do what `report_unconfirmed` does if the node has given errors or old answers, which may mean damage."""
-    return report_unconfirmed(subject, message, advise_on_log(node), may_be_damage=True)
 
 
 def advise_on_log(node: Node) -> str:
@@ -294,7 +281,7 @@ def _is_noteworthy(obligation: Obligation) -> bool:
 def report_left_out(recoveries: Sequence[Recovery]) -> list[Gap]:
     """Return a gap if any examination had no time to read some keys through every node."""
     audit = merge_audits(recoveries)
-    if audit is None or not audit.left_out or audit.obligations:  # an obligation has its own gap
+    if audit is None or not audit.left_out:
         return []
     total = max(audit.keys, audit.left_out)  # a run that ends early has read only the keys of its last round
     message = f"there was no time to read {audit.left_out} of {total} keys through every node"

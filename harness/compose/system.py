@@ -40,6 +40,7 @@ _ATTRIBUTES = (
     *("promised_consistency", "convergence_s", "include_faults", "exclude_faults", "tolerated_faults"),
     *("logs", "fatal_log_patterns", "node_exit_is_failure", "expected_exits", "redelivers", "session_scans"),
     *("max_value_bytes", "can_delete", "max_keys", "may_rejoin_as_standby", "lease_s", "lease_margin_s"),
+    *("serves", "last_write_wins"),
     *(f"{name}_s" for name in Timeouts._fields),
 )
 """The attributes that the section may set, under the same names."""

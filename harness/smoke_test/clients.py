@@ -182,8 +182,6 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
         raise StepSkipped(f"no verdict: {result.reason}")
     if lag := recovery.findings.lag:
         raise StepSkipped(f"no verdict: {lag.message}")
-    if nodes := ", ".join(recovery.findings.without_final_reads):
-        raise StepSkipped(f"no verdict: final reads failed at {nodes}, so the replicas may differ")
     if not (overlaps := count_overlaps(concurrent, workload.reads)[1]):
         raise StepSkipped(f"no two updates of the same {workload.unit} overlapped")
     calls = f"{sum(event.type == 'invoke' for event in events)} calls by {fixture.test.concurrency} concurrent clients"

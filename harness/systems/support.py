@@ -78,7 +78,7 @@ def find_max_value_bytes(system: System) -> int | None:
 
 def find_max_keys(system: System) -> int | None:
     """Return how many keys a run may use, or None if there is no limit. Raises `UsageError`."""
-    validate_recovery_attributes(system.name, system.max_keys, system.may_rejoin_as_standby)
+    validate_recovery_attributes(system)
     return system.max_keys
 
 

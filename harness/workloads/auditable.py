@@ -32,6 +32,7 @@ class Probe(Protocol):
 
     kind: str
     thread: int
+    thread_count: int
 
     @property
     def key(self) -> Key:
@@ -43,14 +44,11 @@ class Probe(Protocol):
     def new_value(self) -> int:
         """Return a value that has not been written yet."""
 
+    def list_events(self) -> Sequence[Event]:
+        """Return the events of the key so far, and those of the faults."""
+
     async def wait(self) -> bool:
         """Pause before asking again for something that is on its way. Return False if it is time to give up."""
-
-
-class KeyProbe(Probe, Protocol):
-    """A probe whose key may have been used before, by any of the `thread_count` threads."""
-
-    thread_count: int
 
 
 class Turn(NamedTuple):
@@ -78,6 +76,13 @@ class LargeUpdate(NamedTuple):
     size: int
     key: Key
     value: int
+
+
+class Group(NamedTuple):
+    """A request of this `kind` that names several `keys`, or several accounts."""
+
+    kind: str
+    keys: tuple[Key, ...]
 
 
 class Missing(NamedTuple):
@@ -123,6 +128,10 @@ class Auditable(Workload):
     """Whether the generator follows `Pace.updates_once`. Otherwise its writers compete in every round."""
     key_delete_kind: ClassVar[str | None] = None
     """The kind of operation that deletes a whole key, and so makes room under a quota."""
+    new_key_count: ClassVar[int] = 8
+    """How many keys the calm uses, and how many an audit creates."""
+    sampled_key_count: ClassVar[int] = 100
+    """How many old keys an audit updates at most."""
     preloaded_keys: Collection[Key] = ()
     """Set by the harness: the keys on which it has invoked `build_preload`."""
 
@@ -130,6 +139,23 @@ class Auditable(Workload):
         """Return the kinds of operation. Each comes after those that prepare its probe."""
         names = {method: name for name, method in self.methods.items()}
         return [names.get(method, method) for method in self.calls]
+
+    @property
+    def look_kind(self) -> str:
+        """The kind of operation that `look` uses, even if it changes the key."""
+        return self.read_kind or self.list_kinds()[0]
+
+    def list_update_kinds(self) -> Sequence[str]:
+        """Return the kinds that `probe_key` can try. The first stores data."""
+        return [kind for kind in self.list_kinds() if kind != self.read_kind]
+
+    def list_groups(self, keys: Sequence[Key]) -> Sequence[Group]:
+        """Return requests with several of these keys, such that some are likely to span shards."""
+        return ()
+
+    def build_group_request(self, group: Group, new_value: Callable[[], int]) -> Template:
+        """Return the operation for one of the requests of `list_groups`."""
+        raise NotImplementedError
 
     def find_kind(self, event: Event | Template) -> str:
         """Return the kind of an operation."""
@@ -153,16 +179,19 @@ class Auditable(Workload):
 
     async def run_probe(self, probe: Probe) -> None:
         """Perform an operation of the probe's kind on a fresh key, such that it must succeed. Raises `NoSuccess`."""
-        value = None if probe.kind == self.read_kind else probe.new_value()
-        await probe.perform(Template(probe.kind, probe.key, value))
+        await probe.perform(Template(probe.kind, probe.key, probe.new_value()))
 
-    async def probe_key(self, probe: KeyProbe, state: object) -> None:
+    async def probe_key(self, probe: Probe, state: object) -> None:
         """Do what `run_probe` does, on a key that may hold data. Before an update, `state` is what a read has shown."""
         await self.run_probe(probe)
 
     def is_small(self, value: int) -> bool:
         """Return whether the system stores the value in a few bytes, so that no limit on sizes can refuse it."""
         return True
+
+    def list_large_values(self) -> Sequence[LargeUpdate]:
+        """If values have many sizes, return a value of the largest size."""
+        return ()
 
     def list_largest_updates(self, events: Sequence[Event]) -> Sequence[LargeUpdate]:
         """If values have many sizes, return the largest acknowledged update for each power of two."""
@@ -184,8 +213,11 @@ class Auditable(Workload):
 
     def build_preload(self, key: int, value: int, thread: int) -> Template:
         """Return an update with which a client's `thread` stores data under a fresh key. No other key has `value`."""
-        kind = next(kind for kind in self.list_kinds() if kind != self.read_kind)
-        return Template(kind, key, value)
+        return Template(self.list_update_kinds()[0], key, value)
+
+    async def look(self, probe: Probe, earlier: object) -> object:
+        """Show what has become of the probe's key, and return that. The default is `read_state`."""
+        return await self.read_state(probe.key, probe.perform, earlier)
 
     async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
         """Return what a node has under the key. `earlier` is its last answer, or None. Raises `NoSuccess`."""

@@ -29,7 +29,7 @@ from splitbrain.harness.generator import AnyOf, Generator, Stagger, clients, ope
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.workloads.auditable import Auditable, KeyProbe, NoSuccess, Perform, Preparation, Probe, Turn
+from splitbrain.harness.workloads.auditable import Auditable, NoSuccess, Perform, Preparation, Probe, Turn
 from splitbrain.harness.workloads.exclusion import explain_untested_exclusion
 from splitbrain.harness.workloads.leases import CHALLENGE_SHARE, Challenges, HasLeases
 from splitbrain.harness.workloads.objects import ObjectWorkload
@@ -70,11 +70,7 @@ class Lock(ObjectWorkload, Auditable, HasLeases):
     def build_preload(self, key: int, value: int, thread: int) -> Template:
         return Template("acquire", key, _owner(thread))
 
-    async def run_probe(self, probe: Probe) -> None:
-        for f in ("acquire", "release"):
-            await probe.perform(Template(f, probe.key, _owner(probe.thread)))
-
-    async def probe_key(self, probe: KeyProbe, state: object) -> None:
+    async def probe_key(self, probe: Probe, state: object) -> None:
         """Acquire and release the lock as the first owner, who holds it after the final operations."""
         acquire = Template("acquire", probe.key, _owner(0))
         await _perform_unless_refused(probe.perform, Template("release", probe.key, _owner(0)))
@@ -83,6 +79,26 @@ class Lock(ObjectWorkload, Auditable, HasLeases):
                 await _perform_unless_refused(probe.perform, Template("release", probe.key, _owner(thread)))
             await probe.perform(acquire)
         await probe.perform(Template("release", probe.key, _owner(0)))
+
+    async def look(self, probe: Probe, earlier: object) -> object:
+        """Acquire the lock, after everyone who may hold it has released it. A lease must instead end by itself."""
+        key = probe.key
+        events = probe.list_events()
+        has_lease = self.lease_s is not None
+        owner = _owner(1 if has_lease and _find_last_holders(events).get(key) == _owner(0) else 0)
+        acquire = Template("acquire", key, owner)
+        releases = _Releases(events).list_steps(key)
+        # An earlier attempt of the same owner may have taken effect without a reply.
+        for release in releases:
+            if not has_lease or release.value == owner:
+                await _perform_unless_refused(probe.perform, release)
+        if has_lease and not self.may_await_expiry(events):
+            if await _perform_unless_refused(probe.perform, acquire):
+                return None
+            for release in releases:
+                await _perform_unless_refused(probe.perform, release)
+        await probe.perform(acquire)
+        return None
 
     def prepare_reuse(self, list_history: Callable[[], Iterable[Event]]) -> Preparation:
         return _Releases(list_history())

@@ -119,8 +119,11 @@ class Log(Auditable):
         return Template("append", key, f"v{value}")
 
     async def run_probe(self, probe: Probe) -> None:
-        value = f"v{probe.new_value()}" if probe.kind == "append" else 0
-        await probe.perform(Template(probe.kind, probe.key, value))
+        await probe.perform(Template("append", probe.key, f"v{probe.new_value()}"))
+
+    def shows_success(self, completion: Event) -> bool:
+        """A poll must return records, since a log that only ever looks empty does not work."""
+        return completion.type == "ok" and (completion.f != "poll" or _find_last_polled(completion) is not None)
 
     async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
         """Return the records of the log. Any poll may return nothing, so this continues after the `earlier` ones."""
@@ -137,8 +140,6 @@ class Log(Auditable):
     def expect_updates(self, events: Sequence[Event]) -> FindMissing | None:
         """Expect the record that was appended last. The check finds any hole before it."""
         offsets = {event.key: event.value for event in events if event.f == "append" and event.type == "ok"}
-        if all(_find_last_polled(event) is None for event in events):
-            return None  # the client is as likely to be at fault as the nodes, and the check is unknown
 
         def find_missing(key: Key, records: Sequence[Any]) -> Missing | None:
             offset = offsets.get(key)

@@ -321,6 +321,7 @@ class Watch(Auditable):
     is_repeatable = True
     is_auditable = True
     read_kind: ClassVar[str | None] = "scan"
+    new_key_count = sampled_key_count = 3  # each key is read by several streams
 
     def __init__(self) -> None:
         self.has_put_many: bool | None = None
@@ -379,7 +380,8 @@ class Watch(Auditable):
                 restless = Slot(thread, RESTLESS)
                 reads_whole_log = thread in range(pace.nodes)  # one thread for each node
                 cursors[restless] = Cursor(after=0 if reads_whole_log else streams.get(restless).after)
-            if pace.retires_keys and "scan" not in self.calls:  # only streams can show each node's copy of the key
+            # Each key needs a stream. Without scans, only streams can show each node's copy of the key.
+            if not cursors or (pace.retires_keys and "scan" not in self.calls):
                 cursors |= {Slot(thread, RESTLESS): Cursor() for thread in pollers}
             generators.append(CatchUp(replace(streams, cursors=cursors), int(limit_s * 1e9)))
         # The phase must outlast `limit_s`, after which a stream that has stalled gets its final watch.
@@ -418,7 +420,7 @@ class Watch(Auditable):
             return
         if probe.kind == "delete":
             await perform(Template("put", probe.key, items[0]))
-        values = {"put": items[0], "put-many": items, "delete": _NAMES[1], "scan": None}
+        values = {"put": items[0], "put-many": items, "delete": _NAMES[1]}
         await perform(Template(probe.kind, probe.key, values[probe.kind]))
 
     async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:

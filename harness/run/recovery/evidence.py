@@ -9,20 +9,18 @@ from typing import NamedTuple
 from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.history.display import format_key, format_value
 from splitbrain.harness.checks.obligations import Evidence
-from splitbrain.harness.checks.proofs import blur_error
+from splitbrain.harness.checks.successes import blur_error
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.duties import Answer
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.safety.escape import short
 
 
 class Refusal(NamedTuple):
-    """An operation that has not succeeded at a node. If it only `prepares` a probe, the probe was not refused."""
+    """An operation that has not succeeded at a node."""
 
     node: Node
     error: str
-    prepares: bool = False
-    is_unread: bool = False
-    """Whether an update was not even sent, because the key could not be read first."""
 
 
 def name_key(subject: Subject, key: Key) -> str:
@@ -36,8 +34,11 @@ def gather_for_key(subject: Subject, key: Key, refusals: Sequence[Refusal]) -> E
     return _build_evidence(subject, key, updates, refusals)
 
 
-def gather_for_nodes(subject: Subject, refusals: Sequence[Refusal]) -> Evidence:
-    """Return the evidence that the nodes of these refusals have stopped serving."""
+def gather_for_answers(subject: Subject, key: Key, answers: Sequence[Answer]) -> Evidence:
+    """Return the evidence that these answers refuse the key or, without a key, that their nodes do not serve."""
+    refusals = [Refusal(answer.node, str(answer.error)) for answer in answers]
+    if key is not None or not refusals:
+        return gather_for_key(subject, key, refusals)
     nodes = {refusal.node for refusal in refusals}
     updates = [update for update in _list_updates(subject) if subject.test.find_node(update.process) in nodes]
     return _build_evidence(subject, None, updates, refusals)
@@ -62,15 +63,15 @@ def _build_evidence(subject: Subject, key: Key, updates: Sequence[Event], refusa
 def _choose_typical(subject: Subject, refusals: Sequence[Refusal], last_server: Node | None) -> Refusal:
     """Return a refusal with the most frequent unusual error. The last error may only say that a node does not lead."""
     counts = Counter(blur_error(refusal.error) for refusal in refusals)
-    proofs = None if subject.success_table is None else subject.successes.proofs
+    usual = () if subject.success_table is None else subject.successes.usual_errors
 
     # The owner of a key is one node among all that refuse it. An error that is much rarer still is an accident.
     min_count = max(counts.values()) / (2 * len(subject.test.nodes))
 
-    def rank(refusal: Refusal) -> tuple[bool, bool, bool, int, bool]:
+    def rank(refusal: Refusal) -> tuple[bool, bool, int, bool]:
         count = counts[blur_error(refusal.error)]
-        is_unusual = proofs is None or not proofs.is_usual(refusal.error)
-        return count >= min_count, is_unusual, not refusal.prepares, count, refusal.node == last_server
+        is_unusual = blur_error(refusal.error) not in usual
+        return count >= min_count, is_unusual, count, refusal.node == last_server
 
     return max(refusals, key=rank)
 

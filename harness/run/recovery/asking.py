@@ -1,0 +1,299 @@
+"""The only retry loop of an audit. It records answers, and concludes nothing from them.
+
+Several duties run at once, but those of one key run in order. A refused duty is repeated after growing pauses. When its
+time is up, everything else stops and it is tried alone, so that the audit's own load cannot fail it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from itertools import count
+
+from msgspec import Struct
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.clients.base import ANSWERS
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.duties import (
+    NOT_ASKED,
+    Action,
+    Answer,
+    Duty,
+    list_behind,
+    list_pending,
+    list_servers,
+)
+from splitbrain.harness.run.recovery.sending import Sender
+from splitbrain.harness.run.recovery.subject import Subject
+from splitbrain.harness.workloads.base import HasStreamReads
+
+_THREADS_PER_NODE = 4
+_MIN_PAUSE_S = 0.04
+_MAX_PAUSE_S = 2.0
+_MIN_WAIT_S = 0.002
+_POLL_S = 0.1
+_EXIT_POLL_S = 1.0
+_KEYS_PER_TRY = 8
+"""How many of the keys of a choice one try asks for."""
+_HANGING_TIMEOUTS = 2
+"""After this many timeouts in a row, a node gets one request at a time, and only requests that need it."""
+_RECONNECT_PERIOD = 3
+
+_Chain = deque[Duty]
+"""The open duties of one key."""
+
+
+class Patience(Struct, frozen=True):
+    """For how long refused duties are repeated."""
+
+    find_limit_s: Callable[[Duty, float], float]
+    """Returns when a duty's time is up, given when it was first tried. The result may grow from call to call."""
+    last_tries_s: float | None = None
+    """For how long the duty is then tried alone, which is at least once. None for no such try."""
+    pause_share: float = 1 / 4
+    """The pause before a retry, as a share of the time since the first try. A long wait thus adds few operations."""
+
+
+ONE_TRY = Patience(lambda duty, first_s: 0)
+
+
+async def _never() -> bool:
+    return False
+
+
+class Asker:
+    """The questions of one audit to the `nodes`. All questions end once `is_interrupted` returns True."""
+
+    def __init__(
+        self, subject: Subject, nodes: Sequence[Node], is_interrupted: Callable[[], Awaitable[bool]] = _never
+    ) -> None:
+        self.answers: dict[Duty, list[Answer]] = {}
+        self.sender = Sender(subject, nodes)
+        self.progress_s = subject.clients.now_s()
+        """When a node has last done what a duty asked."""
+        self.spares_hanging_nodes = False
+        """Whether a node that hangs is left alone even if it owes a duty, provided that another node has served it."""
+        self._subject = subject
+        self._clients = subject.clients
+        self._is_interrupted = is_interrupted
+        # An error ends the streams of its thread, and the check needs those that have lived through the faults.
+        thread_count = 1 if isinstance(subject.workload, HasStreamReads) else _THREADS_PER_NODE
+        self._threads = {node: self._clients.list_threads(node)[:thread_count] for node in nodes}
+        self._busy: set[int] = set()
+        self._reconnected: set[int] = set()
+        self._timeouts = Counter[tuple[Node, bool]]()
+        """How many updates (True) or looks (False) in a row have timed out at a node."""
+        self._last_servers: dict[str, Node] = {}
+        self._hopeless: set[object] = set()
+        self._spoiled: set[Key] = set()
+        """The keys with a failed look. An update would destroy the evidence."""
+        self._rotation = count()
+        self._exit_poll_s = self.progress_s + _EXIT_POLL_S
+        self._has_ended = False
+        self._patience = ONE_TRY
+        self._fresh = deque[_Chain]()
+        self._retries: list[tuple[float, _Chain]] = []
+
+    def avoid_for_looks(self, nodes: Collection[Node]) -> None:
+        """Ask these nodes for looks as if they hung."""
+        for node in nodes:
+            self._timeouts[node, False] = _HANGING_TIMEOUTS
+
+    async def ask(self, duties: Sequence[Duty], patience: Patience) -> None:
+        """Try each duty until it is met, or its time is up."""
+        chains: dict[Key, _Chain] = {}
+        for duty in duties:
+            self.answers[duty] = []
+            # The keys of a choice may be those of any other choice.
+            chains.setdefault(duty.keys[0] if len(duty.keys) == 1 else None, deque()).append(duty)
+        self._patience = patience
+        self._fresh = deque(chains.values())
+        self._retries = []
+        worker_count = min(len(chains), sum(map(len, self._threads.values())))
+        while (self._fresh or self._retries) and not self._has_ended:
+            await self._clients.on_all(range(worker_count), self._work)
+            while not self._has_ended and (retry := self._find_overdue()):
+                self._retries.remove(retry)
+                await self._finish(retry[1])
+
+    # -- the order
+
+    def _find_overdue(self) -> tuple[float, _Chain] | None:
+        now_s = self._clients.now_s()
+        return next((retry for retry in self._retries if now_s >= self._find_limit_s(retry[1][0])), None)
+
+    def _find_limit_s(self, duty: Duty) -> float:
+        return self._patience.find_limit_s(duty, self.answers[duty][0].asked_s)
+
+    async def _work(self, _: int) -> None:
+        while (self._fresh or self._retries) and not self._has_ended and not self._find_overdue():
+            retry = min(self._retries, key=lambda retry: retry[0], default=None)
+            wait_s = _POLL_S if retry is None else retry[0] - self._clients.now_s()
+            if retry is not None and wait_s <= 0:
+                self._retries.remove(retry)
+                await self._advance(retry[1])
+            elif self._fresh:
+                await self._advance(self._fresh.popleft())
+            else:
+                await self._subject.cluster.environment.sleep(min(max(wait_s, _MIN_WAIT_S), _POLL_S))
+
+    async def _advance(self, chain: _Chain) -> None:
+        """Try the first duty of the chain once, and put the chain back for what comes next."""
+        duty = chain[0]
+        if self._would_destroy_evidence(duty):
+            self._continue(chain)
+            return
+        await self._try(duty)
+        if not self._list_pending(duty):
+            self._continue(chain)
+        elif self._patience is ONE_TRY or self._describe_failure(duty) in self._hopeless:
+            await self._give_up(chain)
+        else:
+            now_s = self._clients.now_s()
+            pause_s = self._patience.pause_share * (now_s - self.answers[duty][0].asked_s)
+            self._retries.append((now_s + min(max(pause_s, _MIN_PAUSE_S), _MAX_PAUSE_S), chain))
+            await self._poll_for_exits()
+
+    def _would_destroy_evidence(self, duty: Duty) -> bool:
+        touches_spoiled_key = duty.group is not None and not self._spoiled.isdisjoint(duty.group.keys)
+        return duty.action is Action.UPDATE and (touches_spoiled_key or self._spoiled.issuperset(duty.keys))
+
+    def _continue(self, chain: _Chain) -> None:
+        chain.popleft()
+        if chain:
+            self._fresh.appendleft(chain)
+
+    async def _poll_for_exits(self) -> None:
+        if self._clients.now_s() >= self._exit_poll_s:
+            self._exit_poll_s = self._clients.now_s() + _EXIT_POLL_S
+            self._has_ended |= await self._is_interrupted()
+
+    # -- the end of a duty's time
+
+    async def _finish(self, chain: _Chain) -> None:
+        """Give the first duty of the chain its last tries, unless a duty like it has failed them."""
+        duty = chain[0]
+        last_tries_s = self._patience.last_tries_s
+        if last_tries_s is not None and self._describe_failure(duty) not in self._hopeless:
+            end_s = self._clients.now_s() + last_tries_s
+            for number in count(1):
+                await self._try(duty, is_last_try=True)
+                if not self._list_pending(duty):
+                    self._continue(chain)
+                    return
+                # A slow try may only have met a stale connection, which the next try replaces.
+                if self._clients.now_s() >= end_s and (number > 1 or not last_tries_s):
+                    break
+                await self._subject.cluster.environment.sleep(_POLL_S)
+            self._hopeless.add(self._describe_failure(duty))
+        await self._give_up(chain)
+
+    def _describe_failure(self, duty: Duty) -> object:
+        answers = self.answers[duty]
+        return duty.topic, duty.action, duty.kind, bool(list_behind(duty, answers)), *list_pending(duty, answers)
+
+    async def _give_up(self, chain: _Chain) -> None:
+        duty = chain[0]
+        answers = self.answers[duty]
+        is_behind = bool(list_behind(duty, answers))
+        if self._patience is not ONE_TRY:
+            await self._ask_others(duty, is_behind)
+        if duty.action is Action.LOOK and (is_behind or not list_servers(answers)):
+            self._spoiled.update(duty.keys)
+        self._continue(chain)
+
+    async def _ask_others(self, duty: Duty, is_behind: bool) -> None:
+        """Find out whether another node can do it. After a lagging read, that also lets the last read be complete."""
+        answers = self.answers[duty]
+        pending = list_pending(duty, answers)
+        asked = {answer.node for answer in answers if not (is_behind and answer.is_good)}
+        for node in duty.nodes:
+            if node not in asked and node not in pending and not self._hangs(duty, node):
+                await self._send(duty, node, duty.keys[0], is_last_try=False)
+                if answers[-1].is_good:
+                    return
+
+    # -- one try
+
+    def _list_pending(self, duty: Duty) -> list[Node]:
+        return list_pending(duty, self.answers[duty])
+
+    async def _try(self, duty: Duty, is_last_try: bool = False) -> None:
+        """Ask the pending nodes one after another, for as long as they are pending."""
+        answers = self.answers[duty]
+        for key in self._choose_keys(duty):
+            for node in self._order_nodes(duty, key):
+                if node not in self._list_pending(duty):
+                    continue
+                if not self._is_spared(duty, node, is_last_try):
+                    await self._send(duty, node, key, is_last_try)
+                elif all(answer.node != node for answer in answers):
+                    answers.append(Answer(node, key, self._clients.now_s(), NOT_ASKED, duty.kind))
+            if all(self._hangs(duty, node) for node in self._list_pending(duty)):
+                return
+
+    def _choose_keys(self, duty: Duty) -> Iterator[Key]:
+        keys = [key for key in duty.keys if key not in self._spoiled] or list(duty.keys)
+        first = len(self.answers[duty]) // len(duty.nodes)
+        return (keys[number % len(keys)] for number in range(first, first + min(len(keys), _KEYS_PER_TRY)))
+
+    def _order_nodes(self, duty: Duty, key: Key) -> list[Node]:
+        """Return the nodes, beginning with the likeliest servers. The others rotate, which spreads the load."""
+        shift = next(self._rotation) % len(duty.nodes)
+        rotated = [*duty.nodes[shift:], *duty.nodes[:shift]]
+        servers = self.sender.servers
+        known = servers.get((duty.kind, key)) or servers.get((self._subject.audited.look_kind, key), [])
+
+        def rank(node: Node) -> tuple[bool, ...]:
+            is_likely = duty.asks_all or node in known
+            is_recent = duty.asks_all or node == self._last_servers.get(duty.kind)
+            return self._hangs(duty, node), not is_likely, not is_recent
+
+        return sorted(rotated, key=rank)
+
+    def _hangs(self, duty: Duty, node: Node) -> bool:
+        return self._timeouts[node, duty.action is Action.UPDATE] >= _HANGING_TIMEOUTS
+
+    def _is_spared(self, duty: Duty, node: Node, is_last_try: bool) -> bool:
+        if not self._hangs(duty, node):
+            return False
+        answers = self.answers[duty]
+        is_owed = node in duty.owing and not self.spares_hanging_nodes
+        is_needed = is_owed or not any(answer.is_good for answer in answers)
+        is_in_use = not self._busy.isdisjoint(self._threads[node])
+        return not is_needed or (not is_last_try and (is_in_use or self._describe_failure(duty) in self._hopeless))
+
+    async def _send(self, duty: Duty, node: Node, key: Key, is_last_try: bool) -> None:
+        clients = self._clients
+        thread = await self._take_thread(node)
+        try:
+            answer = await self.sender.send(duty, key, thread, is_last_try)
+            answers = self.answers[duty]
+            tries = sum(earlier.node == node for earlier in answers)
+            answers.append(answer)
+            if answer.error is not None and answer.error not in ANSWERS:
+                await self._reconnect_if_due(thread, is_due=tries % _RECONNECT_PERIOD == 1 and len(duty.keys) == 1)
+        finally:
+            self._busy.remove(thread)
+
+        place = node, duty.action is Action.UPDATE
+        is_slow = clients.now_s() - answer.asked_s >= self._subject.test.operation_timeout_s / 2
+        self._timeouts[place] = self._timeouts[place] + 1 if answer.error is not None and is_slow else 0
+        if answer.is_good:
+            self.progress_s = clients.now_s()
+            self._last_servers[duty.kind] = node
+
+    async def _take_thread(self, node: Node) -> int:
+        began_s = self._clients.now_s()
+        while (thread := next((each for each in self._threads[node] if each not in self._busy), None)) is None:
+            await self._clients.back_off(began_s)
+        self._busy.add(thread)
+        return thread
+
+    async def _reconnect_if_due(self, thread: int, is_due: bool) -> None:
+        """Replace a client after its first error, and now and then, since it may be stuck on an old connection."""
+        if self._subject.successes.has_had_fault and (is_due or thread not in self._reconnected):
+            await self._clients.wait_until_free(thread)
+            self._clients.reconnect(thread)
+            self._reconnected.add(thread)

@@ -1,0 +1,236 @@
+"""Turn the answers of an audit into the outcomes of its obligations. Nothing here has a clock or does I/O.
+
+A duty has failed if it is still open after its last tries. Of several duties that fail alike, only one has had these.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import pairwise
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Key
+from splitbrain.checkers.history.display import format_key
+from splitbrain.harness.checks.findings import MISSING_DATA_RULE
+from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
+from splitbrain.harness.checks.obligations import (
+    ANY_NODE,
+    CATCH_UP,
+    EVERY_KEY,
+    FAILED,
+    MET,
+    NEW_KEY,
+    ONE_NODE,
+    READS,
+    SEVERAL_KEYS,
+    SIZE,
+    STEADY,
+    Evidence,
+    Obligation,
+)
+from splitbrain.harness.checks.topology import Topology
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.duties import (
+    NOT_ASKED,
+    Action,
+    Answer,
+    Answers,
+    Duty,
+    list_behind,
+    list_pending,
+    list_servers,
+)
+
+STEADY_S = 2.0
+"""For how long the cluster must serve without an outage."""
+_OUTAGE_S = 1.0
+"""A request that is refused for this long shows an outage."""
+
+_ANYWHERE_RULES = {
+    NEW_KEY: "{kind} no longer succeeds on a new key",
+    SIZE: "a size of value is no longer accepted",
+    SEVERAL_KEYS: "{kind} no longer succeeds on several keys",
+}
+"""The rule for a request that no node serves, by topic. Rules go into signatures, and must not change."""
+
+
+class Terms(Struct, frozen=True, kw_only=True):
+    """What the judge has to know besides the answers."""
+
+    topology: Topology
+    history_shows_lag: bool
+    """Whether the check of the history reports an update that the last read of a key lacks."""
+    recent_s: float
+    """A replica whose answers have changed this shortly before its last try may only be slow."""
+    name_key: Callable[[Key], str]
+    gather: Callable[[Key, Sequence[Answer]], Evidence]
+    """Returns the evidence for refusals of a key or, given None, for refusals at their nodes."""
+
+
+def list_failed(answers: Answers) -> list[Duty]:
+    has_had_last_try = [duty for duty, own in answers.items() if any(answer.is_last_try for answer in own)]
+    return [duty for duty in has_had_last_try if list_pending(duty, answers[duty])]
+
+
+def judge(answers: Answers, terms: Terms) -> list[Obligation]:
+    """Return one obligation for each kind of failure, and then what was met."""
+    failures: dict[object, Obligation] = {}
+    for duty in list_failed(answers):
+        failure = _describe_failure(duty, answers, terms)
+        failures.setdefault((failure.topic, failure.rule, failure.if_failed, failure.nodes), failure)
+    return [*failures.values(), *_list_met(answers)]
+
+
+def _describe_failure(duty: Duty, answers: Answers, terms: Terms) -> Obligation:
+    own = answers[duty]
+    if behind := list_behind(duty, own):
+        return _describe_lag(duty, behind, answers, terms)
+
+    nodes = list_pending(duty, own)
+    refusals = [answer for answer in own if answer.error not in (None, NOT_ASKED)]
+    is_served_elsewhere = bool(list_servers(own)) or (duty.topic == ONE_NODE and _is_served(duty.kind, answers))
+    if is_served_elsewhere:
+        refusals = [answer for answer in refusals if answer.node in nodes]
+    evidence = terms.gather(duty.keys[0] if len(duty.keys) == 1 else None, refusals)
+    failure = Obligation(topic=duty.topic, outcome=FAILED, kind=duty.kind, nodes=(*nodes,), evidence=evidence)
+    if is_served_elsewhere:
+        return _blame_nodes(failure, duty, answers, terms)
+    if duty.topic == EVERY_KEY:
+        return replace(failure, unserved=_list_unserved(answers))
+    return _blame_cluster(failure, duty, refusals[-1].refused_kind if refusals else duty.kind, answers, terms)
+
+
+def _is_served(kind: str, answers: Answers) -> bool:
+    return any(list_servers(own) for duty, own in answers.items() if duty.kind == kind)
+
+
+def _list_unserved(answers: Answers) -> list[Key]:
+    unserved = (duty for duty, own in answers.items() if duty.topic == EVERY_KEY and own and not list_servers(own))
+    return list(dict.fromkeys(duty.keys[0] for duty in unserved))
+
+
+def _blame_nodes(failure: Obligation, duty: Duty, answers: Answers, terms: Terms) -> Obligation:
+    """Return the failure of nodes that owe what another node serves."""
+    names = ", ".join(failure.nodes)
+    row = terms.topology.rows[duty.kind]
+    advice = "if a node may refuse clients after a fault, set `may_rejoin_as_standby = True`"
+    if not row.is_declared:
+        learned = f'this rests on `serves = "{row.serves}"`, which was learned for {duty.kind} before the faults'
+        advice = f"{learned}; declare `serves` if that is wrong, or {advice}"
+    failure = replace(failure, topic=ONE_NODE, advice=advice)
+
+    if not any(list_servers(own).intersection(failure.nodes) for own in answers.values()):
+        return replace(failure, problem=f"the clients of {names} no longer succeed", rule=DEAF_NODE_RULE)
+    problem = f"{names} no longer serves {_name_request(duty, duty.kind, terms)}"
+    if duty.topic == EVERY_KEY:
+        return replace(failure, topic=READS, problem=problem, rule="a node no longer serves a key")
+    return replace(failure, problem=problem, rule=f"{duty.kind} no longer succeeds at a node")
+
+
+def _blame_cluster(failure: Obligation, duty: Duty, kind: str, answers: Answers, terms: Terms) -> Obligation:
+    """Return the failure of a request that no node serves."""
+    nodes = tuple(node for node in duty.nodes if any(answer.node == node for answer in answers[duty]))
+    failure = replace(failure, kind=kind, nodes=nodes)
+    if not _is_served(kind, answers):
+        problem = f"{kind} no longer succeeds at any node"
+        return replace(failure, topic=ANY_NODE, nodes=(), problem=problem, rule=f"{kind} no longer succeeds")
+    return replace(
+        failure,
+        problem=f"{_name_request(duty, kind, terms)} no longer succeeds at {', '.join(nodes)}",
+        rule=_ANYWHERE_RULES.get(duty.topic, "{kind} no longer succeeds on a key").format(kind=kind),
+        advice="if the system has a quota of keys, set `max_keys`" if duty.topic == NEW_KEY else "",
+    )
+
+
+def _name_request(duty: Duty, kind: str, terms: Terms) -> str:
+    if duty.group is not None:
+        return f"{kind} on {' and '.join(map(format_key, duty.group.keys))} together"
+    if len(duty.keys) > 1:
+        return kind
+    size = "" if duty.large is None else f" of {duty.large.size} bytes"
+    age = "the new " if duty.topic == NEW_KEY and duty.keys != (None,) else ""
+    return f"{kind}{size} on {age}{terms.name_key(duty.keys[0])}"
+
+
+def _describe_lag(duty: Duty, nodes: Sequence[Node], answers: Answers, terms: Terms) -> Obligation:
+    own = answers[duty]
+    key = duty.keys[0]
+    names = ", ".join(nodes)
+    last = next(answer for answer in reversed(own) if answer.node in nodes)
+    evidence = replace(terms.gather(key, ()), node=nodes[0])
+    fail = partial(Obligation, topic=CATCH_UP, outcome=FAILED, nodes=(*nodes,), evidence=evidence)
+    if _is_catching_up(nodes, answers, last.asked_s - terms.recent_s):
+        problem = f"{names} was still catching up at the recovery timeout"
+        return fail(problem=problem, advice="raise `recovery_timeout_s` or --recovery-timeout", if_failed="unknown")
+    if last.missing is None:
+        return fail(problem=f"the replicas still differ on {terms.name_key(key)}")
+
+    problem = f"acknowledged data is missing: at {names}, {terms.name_key(key)} still lacks {last.missing.description}"
+    is_everywhere = not any(answer.is_good for answer in own)
+    if not last.missing.is_certain and is_everywhere:
+        problem = f"{terms.name_key(key)} shows an older write instead of {last.missing.description}"
+        return fail(problem=problem, advice="set `last_write_wins` to say whether that is allowed", if_failed="unknown")
+    # Without a rule, the failure is left to the check of the history, which has a counterexample.
+    is_in_history = terms.history_shows_lag and (is_everywhere or duty.must_agree)
+    return fail(problem=problem, rule="" if is_in_history else MISSING_DATA_RULE)
+
+
+def _is_catching_up(nodes: Sequence[Node], answers: Answers, since_s: float) -> bool:
+    for duty, own in answers.items():
+        for node in nodes if duty.action is Action.LOOK else ():
+            shown = [answer for answer in own if answer.node == node and answer.error is None]
+            if any(new.asked_s >= since_s and new.content != old.content for old, new in pairwise(shown)):
+                return True
+    return False
+
+
+def _list_met(answers: Answers) -> Iterator[Obligation]:
+    """Yield the keys that each node has shown or updated, and the keys of each other topic."""
+    keys = defaultdict[tuple[str, str, tuple[Node, ...]], set[Key]](set)
+    for duty, own in answers.items():
+        is_look = duty.topic == EVERY_KEY
+        for answer in own:
+            if answer.error is None:
+                keys[READS if is_look else ONE_NODE, duty.kind, (answer.node,)].add(answer.key)
+        is_met = list_servers(own) if is_look else own and not list_pending(duty, own)
+        if is_met and duty.topic not in (ONE_NODE, ANY_NODE, STEADY):
+            keys[duty.topic, "", ()].update(duty.keys if duty.group is None else duty.group.keys)
+    for (topic, kind, nodes), own_keys in sorted(keys.items()):
+        yield Obligation(topic=topic, outcome=MET, kind=kind, nodes=nodes, keys=len(own_keys))
+
+
+# -- staying up
+
+
+def measure_uptime_s(answers: Answers) -> float:
+    """Return for how long the cluster has answered the duties of the topic `STEADY` since its last outage."""
+    beats = [own for duty, own in answers.items() if duty.topic == STEADY and own]
+    if not beats:
+        return 0.0
+    since_s = beats[0][0].asked_s
+    for own in beats:
+        if _shows_outage(own):
+            since_s = own[-1].asked_s
+    return beats[-1][-1].asked_s - since_s
+
+
+def _shows_outage(answers: Sequence[Answer]) -> bool:
+    """Return whether the node that served in the end, or else every node, had been refusing for long."""
+    last = answers[-1]
+    first = next(answer for answer in answers if answer.node == last.node)
+    return last.error is not None or last.asked_s - first.asked_s >= _OUTAGE_S
+
+
+def judge_uptime(answers: Answers, terms: Terms) -> Obligation:
+    """Return whether the cluster has stayed up in the end."""
+    if measure_uptime_s(answers) >= STEADY_S:
+        return Obligation(topic=STEADY, outcome=MET)
+    outages = [own for duty, own in answers.items() if duty.topic == STEADY and own and _shows_outage(own)]
+    refusals = [answer for own in outages for answer in own if answer.error not in (None, NOT_ASKED)]
+    problem = f"it does not stay up: it had {len(outages)} outages, and never served for {STEADY_S:g} s between them"
+    evidence = terms.gather(None, refusals)
+    return Obligation(topic=STEADY, outcome=FAILED, problem=problem, rule="it does not stay up", evidence=evidence)

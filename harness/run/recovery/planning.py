@@ -1,0 +1,150 @@
+"""List the duties of a healed cluster, from its topology. Nothing here has a clock or does I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from itertools import cycle
+from random import Random
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.obligations import (
+    ANY_NODE,
+    EVERY_KEY,
+    NEW_KEY,
+    OLD_KEY,
+    ONE_NODE,
+    SEVERAL_KEYS,
+    SIZE,
+    STEADY,
+)
+from splitbrain.harness.checks.successes import SuccessTable
+from splitbrain.harness.checks.topology import ALL, FIXED, ONE, Topology
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.run.recovery.duties import Action, Answers, Duty, list_servers
+from splitbrain.harness.workloads.auditable import Auditable, LargeUpdate
+
+_NEW = object()
+"""Stands for a key that the calm did not have."""
+
+
+class Planner(Struct, frozen=True, kw_only=True):
+    """A source of duties. Duties with the same key must be met in the order in which they are listed."""
+
+    workload: Auditable
+    topology: Topology
+    successes: SuccessTable
+    nodes: tuple[Node, ...]
+    """The nodes that can be asked."""
+    readers: tuple[Node, ...]
+    """The nodes whose copies are looked at."""
+    bound: Collection[Node]
+    """The nodes that can owe anything."""
+    must_agree: bool
+    random: Random
+    turns: Counter[tuple[str, Node]] = field(default_factory=Counter)
+    """How often each node has been drawn for each kind."""
+
+    @property
+    def update_kinds(self) -> list[str]:
+        """The kinds of update that have worked. The first stores data."""
+        return [kind for kind in self.workload.list_update_kinds() if kind in self.successes.kinds]
+
+    def list_owing(self, kind: str, key: object) -> list[Node]:
+        """Return the nodes that must serve the kind on this very key."""
+        row = self.topology.rows.get(kind)
+        servers: Collection[Node] = ()
+        if row is not None and row.serves == ALL:
+            servers = self.nodes
+        elif row is not None and row.serves == FIXED:
+            servers = self.successes.calm_servers.get(key, {}).get(kind, ())  # type: ignore[call-overload]
+        return [node for node in self.nodes if node in servers and node in self.bound]
+
+    def _draw(self, kind: str, owing: Sequence[Node]) -> list[Node]:
+        """Return one of the nodes that owe an update, such that each gets its share."""
+        if not owing:
+            return []
+        node = min(self.random.sample(owing, len(owing)), key=lambda node: self.turns[kind, node])
+        self.turns[kind, node] += 1
+        return [node]
+
+    # -- single duties
+
+    def look(self, key: Key, follows_update: bool = False, is_new: bool = False) -> Duty:
+        """Look at the key through every node or, if a look changes the key, through one."""
+        kind = self.workload.look_kind
+        owing = self.list_owing(kind, _NEW if is_new else key)
+        duty = Duty(EVERY_KEY, Action.LOOK, kind, (key,), self.readers, owing, follows_update=follows_update)
+        if self.workload.read_kind is None:
+            return replace(duty, owing=self._draw(kind, owing))
+        return replace(duty, asks_all=True, must_agree=self.must_agree)
+
+    def update(self, topic: str, key: Key, kind: str = "") -> Duty:
+        kind = kind or self.update_kinds[0]
+        owing = self.list_owing(kind, _NEW if topic == NEW_KEY else key)
+        return Duty(topic, Action.UPDATE, kind, (key,), self.nodes, self._draw(kind, owing))
+
+    # -- the lists
+
+    def list_old_keys(self, keys: Sequence[Key]) -> list[Duty]:
+        """Look at each key, and then update it. The kinds take turns, and every other deleted key is created again."""
+        duties: list[Duty] = []
+        is_recreated = cycle([True, False])
+        for key, kind in zip(keys, cycle(self.update_kinds)):
+            duties += self.look(key), self.update(OLD_KEY, key, kind)
+            if kind == self.workload.key_delete_kind and next(is_recreated):
+                duties += self.look(key, follows_update=True, is_new=True), self.update(NEW_KEY, key)
+        return duties
+
+    def list_sizes(self, updates: Sequence[LargeUpdate]) -> list[Duty]:
+        """Repeat each update on its own key, since a limit may depend on the key."""
+        duties: list[Duty] = []
+        for large in updates:
+            look = self.look(large.key, follows_update=True)
+            duties += look, replace(self.update(SIZE, large.key), large=large)
+        return duties
+
+    def list_groups(self) -> list[Duty]:
+        """Repeat the requests with several keys. They share the key None, so that they do not conflict."""
+        duties = []
+        for group, servers in self.successes.group_servers.items():
+            key = group.keys[0] if self.workload.has_independent_keys else None
+            owing = self._draw(group.kind, [node for node in self.list_owing(group.kind, key) if node in servers])
+            duties.append(Duty(SEVERAL_KEYS, Action.UPDATE, group.kind, (None,), self.nodes, owing, group=group))
+        return duties
+
+    def list_presence(self, kinds: Sequence[str], keys: Sequence[Key], so_far: Answers, has_old: bool) -> list[Duty]:
+        """Let each kind succeed on one of the keys: at each node that shares it, or else at any node.
+
+        Unless the choice `has_old` keys, a node is asked only if it owes new keys too.
+        """
+        served = {(duty.kind, node) for duty, answers in so_far.items() for node in list_servers(answers)}
+        duties = []
+        for kind in kinds if keys else ():
+            action = Action.UPDATE if kind in self.workload.list_update_kinds() else Action.PEEK
+            nodes = self._list_sharing(kind) if has_old else self.list_owing(kind, _NEW)
+            for node in [node for node in nodes if (kind, node) not in served]:
+                choices = self._order_for(node, kind, keys)
+                duties.append(Duty(ONE_NODE, action, kind, choices, (node,), (node,)))
+            if not nodes and all((kind, node) not in served for node in self.nodes):
+                duties.append(Duty(ANY_NODE, action, kind, (*keys,), self.nodes))
+        return duties
+
+    def _list_sharing(self, kind: str) -> list[Node]:
+        row = self.topology.rows.get(kind)
+        if row is None or row.serves == ONE:
+            return []
+        return [node for node in self.nodes if node in row.nodes and node in self.bound]
+
+    def _order_for(self, node: Node, kind: str, keys: Sequence[Key]) -> tuple[Key, ...]:
+        """Return the keys, beginning with the ones that the node is known to have served."""
+        calm = self.successes.calm_servers
+        return tuple(sorted(keys, key=lambda key: node not in calm.get(key, {}).get(kind, ())))
+
+    def list_beat(self, key: Key) -> list[Duty]:
+        """Return an update and a look, which show that the cluster is up."""
+        duties = [Duty(STEADY, Action.UPDATE, kind, (key,), self.nodes) for kind in self.update_kinds[:1]]
+        return [*duties, Duty(STEADY, Action.PEEK, self.workload.look_kind, (key,), self.readers)]
