@@ -48,11 +48,13 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import can_simulate
+from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.client_settings import refuse_for_client_program
 from splitbrain.harness.systems.helpers import list_helper_names
 from splitbrain.harness.systems.server_settings import refuse_ignored_settings
 from splitbrain.harness.systems.support import declares
 from splitbrain.harness.workloads import WORKLOADS, is_served
+from splitbrain.harness.workloads.auditable import Auditable
 
 
 def validate_test(test: Test, *, runs_own_code: bool = False) -> Test:
@@ -168,6 +170,20 @@ def _find_helper_problems(test: Test) -> Iterator[str]:
             yield f"{where}: it is listed in `reachable`, or shares another service's network; choose another fault"
 
 
+def _find_unknown_kinds(system: type[System]) -> list[str]:
+    """Return a message if `serves` names a kind of operation that no workload has, since it would have no effect."""
+    if not isinstance(system.serves, Mapping):
+        return []
+    workloads = [WORKLOADS[name]() for name in WORKLOADS]
+    audited = [workload for workload in workloads if isinstance(workload, Auditable)]
+    known = {kind for workload in audited for kind in workload.list_possible_kinds()}
+    unknown = sorted(map(str, system.serves.keys() - known))
+    return [
+        f"--system {system.name}: serves has no {short(kind)}; choose from {', '.join(sorted(known))}"
+        for kind in unknown[:1]
+    ]
+
+
 def _find_support_problems(test: Test) -> list[str]:
     """Return a message for each workload, operation, mutant or setting of the test that is not supported."""
     system = test.system_class
@@ -184,6 +200,7 @@ def _find_support_problems(test: Test) -> list[str]:
         errors.append(f"--workload {workload.name}: {system.name} serves {', '.join(system.workloads)}")
     if test.preload and (obstacle := find_preload_obstacle(test)):
         errors.append(f"--preload {test.preload}: {obstacle}; omit it, or choose a workload such as register")
+    errors += _find_unknown_kinds(system)
     known = workload.operation_names()
     if unknown := {op.f for op in test.operations or ()}.difference(known):
         errors.append(f"operations: {workload.name} has no {short(min(unknown))}; choose from {', '.join(known)}")

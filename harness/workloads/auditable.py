@@ -140,6 +140,10 @@ class Auditable(Workload):
         names = {method: name for name, method in self.methods.items()}
         return [names.get(method, method) for method in self.calls]
 
+    def list_possible_kinds(self) -> Sequence[str]:
+        """Return the kinds, including those that only some clients have."""
+        return self.list_kinds()
+
     @property
     def look_kind(self) -> str:
         """The kind of operation that `look` uses, even if it changes the key."""

@@ -79,6 +79,9 @@ class Deleting(Auditable):
         kinds = super().list_kinds()
         return [*kinds, self.delete_kind] if self.has_deletes else kinds
 
+    def list_possible_kinds(self) -> Sequence[str]:
+        return [*self.list_kinds(), self.delete_kind]
+
     async def carry_out(self, client: Client, operation: Event) -> Completion:
         if self.varies_data and self.client_can_delete is None:
             self.client_can_delete = self.delete_kind in await ask_for_deletes(client)

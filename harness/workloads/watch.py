@@ -396,6 +396,9 @@ class Watch(Auditable):
     def list_kinds(self) -> Sequence[str]:
         return [*self.calls, "put-many"] if self.has_put_many else self.calls
 
+    def list_possible_kinds(self) -> Sequence[str]:
+        return [*self.calls, "put-many"]
+
     def find_kind(self, event: Event | Template) -> str:
         return "watch" if event.f in POLLS else event.f
 
