@@ -177,11 +177,9 @@ def _find_unknown_kinds(system: type[System]) -> list[str]:
     workloads = [WORKLOADS[name]() for name in WORKLOADS]
     audited = [workload for workload in workloads if isinstance(workload, Auditable)]
     known = {kind for workload in audited for kind in workload.list_possible_kinds()}
-    unknown = sorted(map(str, system.serves.keys() - known))
-    return [
-        f"--system {system.name}: serves has no {short(kind)}; choose from {', '.join(sorted(known))}"
-        for kind in unknown[:1]
-    ]
+    if unknown := sorted(map(str, system.serves.keys() - known)):
+        return [f"--system {system.name}: serves has no {short(unknown[0])}; choose from {', '.join(sorted(known))}"]
+    return []
 
 
 def _find_support_problems(test: Test) -> list[str]:

@@ -22,8 +22,6 @@ from pathlib import Path
 from random import Random
 
 from splitbrain.harness.checks import obligations
-from splitbrain.harness.checks.audit import AUDIT
-from splitbrain.harness.run.recovery.audit import LATE_UPDATES
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import Run, run_case
 from splitbrain.harness.workloads import WORKLOADS
@@ -263,14 +261,9 @@ def _collect(records, event):
 class Severity(IntEnum):
     """How strongly a run reports a harm."""
 
-    CLEAN = 0
-    WARNING = 1
-    UNKNOWN = 2
-    INVALID = 3
-
-
-OWN_TOPICS = {obligations.NEW_KEY: ["no-new-keys"], obligations.SIZE: ["large-refused", "old-large-refused"]}
-"""Correct limits cause warnings on these topics too, so each can only be about these defects."""
+    VALID = 0
+    UNKNOWN = 1
+    INVALID = 2
 
 
 @dataclass(frozen=True, repr=False)
@@ -311,34 +304,22 @@ class Outcome:
         """The losses that the workload's own operations may have covered up."""
         return self.taken.keys() - self.harms
 
-    def rate_report(self, harms):
-        """Return the `Severity` with which the run reports one of these harms."""
-        if self.run.verdict != "valid":
-            return Severity.INVALID if self.run.verdict == "invalid" else Severity.UNKNOWN
-        return Severity.WARNING if any(map(self.warns_about, harms)) else Severity.CLEAN
-
-    def warns_about(self, defect):
-        accesses = self.taken.get(defect, []) + self.struck.get(defect, [])
-        # An obligation without a problem causes no warning.
-        reported = [each for each in self.unmet if each.problem] if AUDIT in self.warnings else []
-        if defect == "late-old-keys" and LATE_UPDATES in reported:
-            return True
-        candidates = [each for each in reported if defect in OWN_TOPICS.get(each.topic, [defect])]
-        return any(_fits(obligation, access) for obligation in candidates for access in accesses)
+    @property
+    def severity(self):
+        return Severity[self.run.verdict.name]
 
     def find_broken_law(self):
         """Return what is wrong with the verdict, or None."""
         if not all(warning.advice for warning in self.run.results.warning_details):
             return "a warning does not say what to do"
         if self.harms:
-            is_reported = self.run.verdict == "invalid" or any(map(self.warns_about, self.harms))
-            return None if is_reported else "a harm was not reported"
+            return None if self.run.verdict == "invalid" else "a harm was not reported"
         if any(name not in HANDICAPS for name in {*self.taken, *self.struck} & {*FLAWS}):
             return None  # a defect has struck, but it took nothing that was owed, so no verdict is wrong
         if self.run.verdict != "valid" and not self._is_undecided_queue() and not self._is_starved_workload():
             return "a correct system is not valid"
-        if not self.case.shapes and not self.case.flaws and AUDIT in self.warnings:
-            return "the plain cluster has a warning"
+        if any(warning.may_be_damage for warning in self.run.results.warning_details):
+            return "a correct system has a warning that may mean damage"
         return None
 
     def _is_undecided_queue(self):
@@ -377,16 +358,6 @@ def _find_update_kind(operation, key):
     if operation.f == "txn":
         return next((f for f, own_key, _ in operation.value if own_key == key and f not in ("r", "select")), None)
     return operation.f if operation.key == key and operation.f not in rules.READS else None
-
-
-def _fits(obligation, access):
-    """Return whether the obligation names a kind, a key or nodes, and all that it names agrees with the access."""
-    evidence = obligation.evidence or obligations.Evidence()
-    nodes = {*obligation.nodes, evidence.node} - {None}
-    if not (obligation.kind or nodes or evidence.key is not None):
-        return False
-    fits_nodes = not nodes or access.node in nodes
-    return fits_nodes and obligation.kind in ("", access.kind) and evidence.key in (None, access.key)
 
 
 # -- by hand
