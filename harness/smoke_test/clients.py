@@ -12,7 +12,6 @@ from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.coverage import count_overlaps
 from splitbrain.harness.checks.recovery import describe_failure
 from splitbrain.harness.clients.base import (
     ANSWERS,
@@ -28,6 +27,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import find_blocking, short_repr, use_and_close_client
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
+from splitbrain.harness.smoke_test.conflicts import count_overlaps, list_completions
 from splitbrain.harness.smoke_test.definite import suggest_definite
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import System
@@ -198,8 +198,11 @@ async def _require_no_blocking(fixture: Fixture) -> None:
 
 
 def _require_answers(events: Sequence[Event]) -> None:
-    """Raise `StepFailed` unless each kind of operation among the events was answered at least once."""
-    completions = [event for event in events if event.type != "invoke"]
+    """Raise `StepFailed` unless each kind of operation among the events was answered at least once.
+
+    Conflicts are left out, since every call of a rare kind may have had one.
+    """
+    completions = list_completions(events)
     for f, count in Counter(event.f for event in completions).items():
         if not any(event.f == f and is_answer(event) for event in completions):
             last_error = next((event.error for event in reversed(completions) if event.f == f), None)
@@ -207,11 +210,13 @@ def _require_answers(events: Sequence[Event]) -> None:
 
 
 def _require_few_errors(events: Sequence[Event]) -> None:
-    completions = [event for event in events if event.type != "invoke"]
-    errors = Counter(str(event.error) for event in completions if event.error and event.error not in ANSWERS)
-    if errors.total() > len(completions) * _MAX_ERROR_SHARE:
+    """Raise `StepFailed` if too many calls have failed for another reason than a conflict."""
+    call_count = sum(event.type != "invoke" for event in events)
+    failed = [event for event in list_completions(events) if event.error and event.error not in ANSWERS]
+    errors = Counter(str(event.error) for event in failed)
+    if errors.total() > call_count * _MAX_ERROR_SHARE:
         text, count = errors.most_common(1)[0]
-        raise StepFailed(f"{count} of {len(completions)} calls failed {_explain_concurrent_error(text)}")
+        raise StepFailed(f"{count} of {call_count} calls failed {_explain_concurrent_error(text)}")
 
 
 def _explain_concurrent_error(error: object) -> str:

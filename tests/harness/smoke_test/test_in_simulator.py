@@ -65,6 +65,11 @@ def test_a_final_read_on_a_connection_that_was_idle_is_retried(attempt):
     assert (code, failures) == (0, [])
 
 
+def test_a_store_may_refuse_calls_that_conflict(attempt):
+    code, failures, _ = attempt(f"{SUPPORT}/toys/picky_store.py:RefusesConflicts")
+    assert (code, failures) == (0, [])
+
+
 def test_replicas_that_never_converge_fail_the_concurrent_clients(attempt):
     code, failures, _ = attempt(f"{SUPPORT}/defects/forgetful_store.py:NeverConverges", "--nodes", "3")
     assert code == 1
