@@ -72,8 +72,9 @@ class GateOptions:
         Flag(
             metavar="WHICH",
             group=Group.GATE,
-            help="Which warnings fail the gate unless the baseline accepts them: none (the default), damage (the "
-            "warnings that may mean damage), or all (also the notes on what was not tested).",
+            help="Which warnings fail the gate unless the baseline accepts them: none, damage (the warnings that "
+            "may mean damage), or all (also the notes on what was not tested). Without this option, a new warning "
+            "that may mean damage leaves the gate undecided, with the exit code 2.",
         ),
     ] = None
     max_rate: Annotated[

@@ -100,7 +100,7 @@ class GateDecision(msgspec.Struct, frozen=True, kw_only=True):
     notices: Sequence[str] = ()
     """Remarks that do not affect the verdict."""
     warnings: Sequence[WarningGroup] = ()
-    """The warnings of all runs. They affect the verdict only with `fail_on_warnings`."""
+    """The warnings of all runs. By default, a new warning that may mean damage makes the verdict unknown."""
     unused_warnings: Sequence[AcceptedWarning] = ()
     """The warnings in the baseline that may mean damage, and whose scope was tested, but that no run had."""
     unchecked_runs: int = 0
@@ -306,14 +306,21 @@ def _check_evidence(conclusive: Sequence[Row], partial: Sequence[Row]) -> list[F
 
 
 def _check_warnings(warnings: Sequence[WarningGroup], gate: Gate) -> list[Finding]:
-    """Return a finding if the user wants warnings to fail the gate: invalid if the baseline lacks such a warning."""
+    """Return a finding on the warnings that the baseline lacks.
+
+    By default, a warning that may mean damage is unknown: it does not prove a defect, but somebody must look at it.
+    """
     if gate.fail_on_warnings == "none":
         return []
+    is_default = gate.fail_on_warnings is None
     includes_notes = gate.fail_on_warnings == "all"
     new = [group for group in warnings if not group.known and (group.may_be_damage or includes_notes)]
     if new:
         names = join_truncated([f"{group.count} x {group.name}" for group in new])
-        return [Finding("warnings", Verdict.INVALID, f"{names}; act on them, or accept them with --write-baseline")]
+        advice = "act on them, or accept them with --write-baseline FILE, and then give the gate --baseline FILE"
+        return [Finding("warnings", Verdict.UNKNOWN if is_default else Verdict.INVALID, f"{names}; {advice}")]
+    if is_default:
+        return []
     return [Finding("warnings", Verdict.VALID, "no new warning" + ("" if includes_notes else " that may mean damage"))]
 
 

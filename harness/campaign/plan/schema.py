@@ -350,8 +350,10 @@ class Gate(_StrictModel):
     max_inconclusive: Fraction = 0.1
     coverage: Coverage = Coverage()
     thresholds: list[Annotated[str, AfterValidator(_validate_threshold)]] = []
-    fail_on_warnings: Literal["none", "damage", "all"] = "none"
-    """Which warnings fail the gate unless the baseline accepts them: those that may mean damage, or all."""
+    fail_on_warnings: Literal["none", "damage", "all"] | None = None
+    """Which warnings fail the gate unless the baseline accepts them: none, those that may mean damage, or all. Without
+    this setting, a new warning that may mean damage leaves the gate undecided.
+    """
 
 
 def _add_revision_key(schema: dict[str, Any]) -> None:

@@ -1,4 +1,4 @@
-"""The gate groups the warnings of its runs, a baseline accepts them, and they fail the gate only on request."""
+"""The gate groups the warnings of its runs, a baseline accepts them, and possible damage leaves it undecided."""
 
 from __future__ import annotations
 
@@ -47,7 +47,6 @@ def list_groups(decision):
 
 def test_warnings_are_grouped_and_counted_with_possible_damage_first(night):
     decision = evaluate_gate(night, Gate())
-    assert decision.passed
     assert list_groups(decision) == [(DAMAGE.name, 2, False), (NOTE.name, 5, False)]
     assert decision.warnings[0].run == night[4].run
 
@@ -83,6 +82,9 @@ def test_rewriting_a_baseline_keeps_its_warnings_with_their_notes(night, accept,
 @pytest.mark.parametrize(
     ("setting", "accepted_runs", "verdict"),
     [
+        (None, 0, Verdict.UNKNOWN),
+        (None, 4, Verdict.UNKNOWN),
+        (None, 6, Verdict.VALID),
         ("none", 0, Verdict.VALID),
         ("damage", 0, Verdict.INVALID),
         ("damage", 4, Verdict.INVALID),
@@ -90,11 +92,12 @@ def test_rewriting_a_baseline_keeps_its_warnings_with_their_notes(night, accept,
         ("all", 6, Verdict.VALID),
     ],
 )
-def test_new_warnings_fail_the_gate_on_request(night, accept, setting, accepted_runs, verdict):
+def test_the_setting_decides_what_new_warnings_do_to_the_gate(night, accept, setting, accepted_runs, verdict):
     assert evaluate_gate(night, Gate(fail_on_warnings=setting), accept(night[:accepted_runs])).verdict is verdict
 
 
 def test_notes_fail_the_gate_only_if_all_warnings_do(night):
+    assert evaluate_gate(night[:4], Gate()).passed
     assert evaluate_gate(night[:4], Gate(fail_on_warnings="damage")).passed
     assert evaluate_gate(night[:4], Gate(fail_on_warnings="all")).verdict is Verdict.INVALID
 
@@ -145,8 +148,8 @@ def test_the_reports_of_the_gate_leave_out_the_text_of_accepted_warnings(night, 
         assert NOTE.message not in reports[name]
 
 
-def test_warnings_are_no_errors_for_a_ci_system(night):
-    decision = evaluate_gate(night, Gate())
+def test_tolerated_warnings_are_no_errors_for_a_ci_system(night):
+    decision = evaluate_gate(night, Gate(fail_on_warnings="none"))
     assert [line.split()[0] for line in github.render_annotations(decision)] == ["::warning", "::notice"]
     document = ElementTree.fromstring(junit.render_junit("night", night, decision))
     assert len(document.findall(".//skipped")) == 2
