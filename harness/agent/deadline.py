@@ -8,7 +8,7 @@ A `Deadline` counts only the time in which nothing seems to progress. What shows
 
 A peer that spins looks like a peer that progresses, so every deadline also has an absolute bound.
 
-Never use this for a timeout of the system under test. Such timeouts are part of the verdict, and count plain seconds.
+Never use this for a timeout of the system under test. Such timeouts are part of the verdict; see `cluster.load`.
 """
 
 from __future__ import annotations

@@ -37,6 +37,7 @@ from .measurements import (
     ProcessExit,
     ProcessSample,
     QueueCounts,
+    SchedulerSample,
     Slowdown,
 )
 from .network.addresses import Addresses, find_local_addresses, is_ipv6, is_routable_ipv6
@@ -59,6 +60,7 @@ from .processes.commands import NodeCommands
 from .processes.exec_supervisor import CommandResult
 from .processes.pid_file import Process, ProcessError
 from .processes.procfs import are_stopped, read_cpu_quota, read_process_state
+from .processes.scheduler import sample_scheduler
 from .processes.supervisor import TIMES_FILE, read_log, shorten_log
 from .processes.systemd import SystemdService, open_node_process
 from .processes.tree import NodeProcess, RoleTrees
@@ -570,6 +572,10 @@ class Agent:
         node = self._node.state()
         is_paused = self._is_paused(self._node, ())
         return ProcessSample(node is not None, is_paused, count_printed_bytes(self._directory / _LOG_FILE))
+
+    def sample_scheduler(self) -> SchedulerSample | None:
+        """See `Machines.sample_scheduler`."""
+        return sample_scheduler([process.pid for process in self._node.tree()])
 
     def find_orphaned_listeners(self) -> tuple[Listener, ...]:
         """Return the processes that still listen on the node's port after the node's main process has exited.

@@ -22,11 +22,13 @@ import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.harness.agent.measurements import ProcessExit
-from splitbrain.harness.checks.findings import FailedAudit
+from splitbrain.harness.checks.findings import FailedAudit, Findings, Lag, Unhealthy, Unserved
 from splitbrain.harness.checks.outcome import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
-from splitbrain.harness.clients.base import is_answer
+from splitbrain.harness.clients.base import is_answer, is_timeout_error
 from splitbrain.harness.clients.cas_objects import CONTENDED
+from splitbrain.harness.clients.refusals import is_refused_connection
 from splitbrain.harness.cluster.exits import Exit
+from splitbrain.harness.cluster.load import LostTime
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.systems.base import Problem
@@ -38,6 +40,9 @@ _NON_STALL_ERRORS = (CONTENDED, "session_expired", "unreachable")
 """Error codes that end a stall. The first two come from the state machine, so the log is advancing. The last comes from
 nodes that are starting.
 """
+
+_NOT_UP_YET_ERRORS = ("unreachable", "not_leader")
+"""Error codes of the built-in Raft's client for a node that is starting, and for a cluster that is still electing."""
 
 DEAF_NODE_RULE = "the clients of a node no longer succeed"
 
@@ -53,19 +58,25 @@ _MIN_FAILURES = 10
 
 
 class Stall(msgspec.Struct, frozen=True):
-    """A series of `count` failures of one kind of operation, "read" or "update". `error` is the last error."""
+    """A series of `count` failures of one kind of operation, "read" or "update". `error` is the last error.
+
+    The stall `is_silent` unless its most frequent error is an explicit one.
+    """
 
     kind: str
     begin_ns: int
     end_ns: int
     count: int
     error: str
+    is_silent: bool
 
 
-def find_first_stall(events: Sequence[Event], reads: Collection[str], limit_s: float) -> Stall | None:
+def find_first_stall(
+    events: Sequence[Event], reads: Collection[str], limit_s: float, lost_time: LostTime
+) -> Stall | None:
     """Return the first fault-free period of `limit_s` in which all updates or all reads failed, or None.
 
-    The time before the first fault is not examined.
+    The limit allows for a busy machine. The time before the first fault is not examined.
     """
     completions = [event for event in events if event.process != NEMESIS and event.type != "invoke"]
     times = [event.time for event in completions]
@@ -76,8 +87,10 @@ def find_first_stall(events: Sequence[Event], reads: Collection[str], limit_s: f
             "read": [event for event in quiet if event.f in reads],
         }
         for kind, same_kind in by_kind.items():
-            if failed := _find_failure_streak(same_kind, limit_s):
-                return Stall(kind, failed[0].time, failed[-1].time, len(failed), str(failed[-1].error))
+            if failed := _find_failure_streak(same_kind, limit_s, lost_time):
+                typical_error, _ = Counter(str(event.error) for event in failed).most_common(1)[0]
+                is_silent = _is_silence(typical_error)
+                return Stall(kind, failed[0].time, failed[-1].time, len(failed), str(failed[-1].error), is_silent)
     return None
 
 
@@ -93,7 +106,7 @@ def _find_quiet_periods(events: Sequence[Event]) -> Iterator[tuple[float, float]
         yield healed_ns, math.inf
 
 
-def _find_failure_streak(completions: Sequence[Event], limit_s: float) -> list[Event]:
+def _find_failure_streak(completions: Sequence[Event], limit_s: float, lost_time: LostTime) -> list[Event]:
     """Return the first sequence of consecutive failures that spans `limit_s`, or an empty list."""
     failed: list[Event] = []
     streak_ns = 0
@@ -105,7 +118,8 @@ def _find_failure_streak(completions: Sequence[Event], limit_s: float) -> list[E
         if failed:
             streak_ns += min(event.time - failed[-1].time, _MAX_COUNTED_GAP_NS)
         failed.append(event)
-        if streak_ns >= limit_s * 1e9:
+        extension_s = lost_time.find_extension_s(limit_s, failed[0].time, event.time)
+        if streak_ns >= (limit_s + extension_s) * 1e9:
             return failed
     return []
 
@@ -216,10 +230,35 @@ def stall_violation(stall: Stall, limit_s: float) -> LivenessViolation:
     return msgspec.structs.replace(violation, time_ns=stall.end_ns)
 
 
-def rests_on_timeout(violation: LivenessViolation) -> bool:
-    """Return whether a cluster that was merely slow could have caused the violation, because no node has exited."""
-    names_exits = violation.problem is not None and violation.hint is msgspec.UNSET
-    return not names_exits
+def rests_on_silence(findings: Findings) -> bool:
+    """Return whether a cluster that was merely slow could have had all failures that an examination reports.
+
+    That excludes exits, explicit errors and wrong data. An unhealthy cluster explains the other failures.
+    """
+    if isinstance(findings.main_failure, Unhealthy):
+        return _is_not_up_yet(findings.main_failure.problem)
+    failures = [each for each in findings.failures if not isinstance(each, Unhealthy)]
+    lags = [findings.lag] if findings.lag is not None and findings.lag.is_certain else []
+    return all(map(_has_only_silence, [*failures, *lags]))
+
+
+def _is_not_up_yet(problem: str) -> bool:
+    """Return whether the cluster lacks only what may still come, such as an answer or a leader."""
+    if isinstance(problem, Problem) and problem.rule != DEAF_NODE_RULE:
+        return not problem.endings
+    return _is_silence(problem)  # the text quotes the error of a client, or of the adapter's probe
+
+
+def _has_only_silence(failure: Unserved | FailedAudit | Lag) -> bool:
+    if failure.evidence is not None and failure.evidence.error:
+        return _is_silence(failure.evidence.error)
+    # A key without an error has had no answer. Any other failure without an error is about what a node has answered.
+    return isinstance(failure, Unserved)
+
+
+def _is_silence(error: object) -> bool:
+    """Return whether the error says only that a node has not answered in time, or is not up yet."""
+    return is_timeout_error(error) or is_refused_connection(error) or str(error).endswith(_NOT_UP_YET_ERRORS)
 
 
 def crash_violation(crash: Exit) -> DescribedViolation:

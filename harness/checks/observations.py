@@ -17,6 +17,7 @@ from splitbrain.harness.clients.base import Blocking
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import Downtime, Excuse
+from splitbrain.harness.cluster.load import LostTime
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.gaps import Gap
 from splitbrain.harness.nemesis.delays import Delay
@@ -79,6 +80,7 @@ class RunObservations(msgspec.Struct):
     - `traces`: the directory of the Raft traces; None if the system writes none.
     - `exits`: the exits of nodes; None if they were not monitored. `exit_policy` says which of them are failures.
     - `stall_limit_s`: None unless stalls of that length are failures of this system.
+    - `lost_time`: how long the nodes waited for a processor that other programs used.
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
     - `layer_failure`: how the disk or clock layer failed. The ledger then has a doubt about every check.
     - `custom_checks`: the row of each of the adapter's checks.
@@ -113,6 +115,7 @@ class RunObservations(msgspec.Struct):
     traces: Path | None = None
     exits: Sequence[Exit] | None = None
     stall_limit_s: float | None = None
+    lost_time: LostTime = msgspec.field(default_factory=LostTime)
     began_ns: int | None = None
     exit_policy: ExitPolicy = ExitPolicy()
     fatal_log_patterns: Sequence[str] = ()

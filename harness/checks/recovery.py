@@ -1,7 +1,8 @@
 """The check `recovery` of a run: whether the cluster served clients again after its faults.
 
 It judges what the examinations of the cluster have found (`checks.findings`). A failure in any examination counts.
-A check that could not be completed is `unknown`, never valid.
+A check that could not be completed is `unknown`, never valid. So is a failure that rests only on silence, if the
+machine was busier than the deadline can allow for (`cluster.load`).
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from splitbrain.harness.checks.liveness import (
     has_served_before_faults,
     lasting_fault_violation,
     recovery_failures,
+    rests_on_silence,
     stall_violation,
     unhealthy_violation,
     unserved_violation,
@@ -39,12 +41,15 @@ from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, CheckFailure, LivenessViolation, failed_check
 from splitbrain.harness.clients.base import ANSWERS, is_answer, is_timeout_error
 from splitbrain.harness.cluster.ledger import RECOVERY, RUN_ENDS, use_excuse
+from splitbrain.harness.cluster.load import LostTime
 from splitbrain.harness.definition.leases import can_await_expiry
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import RecordedFault, list_closing_faults, recorded_faults
-from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
+from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, describe_setting
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.workloads import WORKLOADS
+
+_OVERLOAD_ADVICE = "repeat the test on a less busy machine"
 
 
 def check_recovery(test: Test, observations: RunObservations, events: Sequence[Event]) -> Check:
@@ -62,7 +67,9 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
     excused = []
     for time_ns, failure in _list_failures(test, observations, events):
         active = [doubt for doubt in doubts if doubt.overlaps(time_ns, time_ns)]
-        if excuse := use_excuse(active, RECOVERY):
+        if failure.verdict is Verdict.UNKNOWN:
+            excused.append(failure)
+        elif excuse := use_excuse(active, RECOVERY):
             excused.append(Check(Verdict.UNKNOWN, f"recovery was not tested: {excuse.reason}", failure.reason))
         else:
             failed.append(failure)
@@ -122,11 +129,15 @@ def _list_fair(observations: RunObservations, events: Sequence[Event]) -> Sequen
 
 
 def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> list[tuple[int, Check]]:
-    """Return each failure to serve with its time: the failures of the examinations, and then the stalls."""
+    """Return each failure to serve with its time: the failures of the examinations, and then the stalls.
+
+    A failure that the machine's load may explain is unknown.
+    """
+    lost_time = observations.lost_time
     failures = []
     for recovery in _list_fair(observations, events):
         if check := describe_failure(test, recovery, events):
-            failures.append((recovery.findings.end_ns, check))
+            failures.append((recovery.findings.end_ns, doubt_silence(test, recovery, check, lost_time)))
         if recovery.findings.is_unhealthy:
             break  # that explains whatever fails later
     if not observations.after_healing or observations.stall_limit_s is None:
@@ -136,24 +147,45 @@ def _list_failures(test: Test, observations: RunObservations, events: Sequence[E
     extra_timeout_s = max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
     stall_limit_s = observations.stall_limit_s + extra_timeout_s
     failed_ns = next((each.began_ns for each in observations.recoveries if not each.findings.has_passed), None)
-    stalls = _find_stalls(events, WORKLOADS.find(test.workload).reads, stall_limit_s, failed_ns if failures else None)
-    return failures + [(stall.end_ns, _build_liveness_check(stall_violation(stall, stall_limit_s))) for stall in stalls]
+    reads = WORKLOADS.find(test.workload).reads
+    stalls = _find_stalls(events, reads, stall_limit_s, lost_time, failed_ns if failures else None)
+    return failures + [(stall.end_ns, _judge_stall(stall, stall_limit_s, lost_time)) for stall in stalls]
 
 
-def _find_stalls(events: Sequence[Event], reads: Collection[str], limit_s: float, failed_ns: int | None) -> list[Stall]:
+def doubt_silence(test: Test, recovery: Recovery, failure: Check, lost_time: LostTime) -> Check:
+    """Return an unknown check in place of the examination's failure, if an overloaded machine may explain it."""
+    findings = recovery.findings
+    overload = lost_time.describe_overload(test.recovery_limit_s, recovery.began_ns, findings.end_ns or None)
+    if overload is None or not rests_on_silence(findings):
+        return failure
+    advice = f"{_OVERLOAD_ADVICE}, or raise {describe_setting('recovery_timeout')}"
+    return Check(Verdict.UNKNOWN, f"the cluster did not recover in time, but {overload}; {advice}", failure.reason)
+
+
+def _judge_stall(stall: Stall, limit_s: float, lost_time: LostTime) -> Check:
+    violation = stall_violation(stall, limit_s)
+    overload = lost_time.describe_overload(limit_s, stall.begin_ns, stall.end_ns)
+    if overload is None or not stall.is_silent:
+        return _build_liveness_check(violation)
+    return Check(Verdict.UNKNOWN, f"the cluster stalled, but {overload}; {_OVERLOAD_ADVICE}", violation.sentence)
+
+
+def _find_stalls(
+    events: Sequence[Event], reads: Collection[str], limit_s: float, lost_time: LostTime, failed_ns: int | None
+) -> list[Stall]:
     """Return the first stall, and then the first stall of the other kind.
 
     If an examination that began at `failed_ns` has failed, a stall counts only if it was over by then. Otherwise the
     stall and that failure may be the same outage.
     """
-    first = find_first_stall(events, reads, limit_s)
+    first = find_first_stall(events, reads, limit_s, lost_time)
     if first is None:
         return []
 
     def find_by_kind() -> Iterator[Stall]:
         for is_read in (False, True):
             own = [event for event in events if event.process == NEMESIS or (event.f in reads) == is_read]
-            stall = find_first_stall(own, reads, limit_s)
+            stall = find_first_stall(own, reads, limit_s, lost_time)
             if stall is not None and (failed_ns is None or _has_answer(own, stall.end_ns, failed_ns)):
                 yield stall
 

@@ -124,7 +124,7 @@ class Cluster(LiveNodes):
                     hints = await self._find_daemon_hints()
                     return f"the cluster did not form: {'; '.join([*exits, *hints])}"
                 diagnosis = await diagnose(problem) if diagnose is not None else None
-                if environment.now_ns() - began_ns >= limit_s * 1e9:
+                if environment.now_ns() >= self.lost_time.find_deadline_ns(limit_s, began_ns):
                     if isinstance(environment, Deployment) and environment.abandon_jobs():
                         continue
                     details = [diagnosis or problem]
@@ -133,10 +133,15 @@ class Cluster(LiveNodes):
                         details += await self._describe_first_wrong_address()
                     details += await self.describe_last_output(environment.nodes, "last printed")
                     details += await self._describe_status_timeouts()
+                    details += self._describe_load(limit_s, began_ns)
                     details.append(f"if it needs longer, raise {describe_setting('startup_timeout')}")
                     return f"the cluster did not form within {limit_s:g} s: {'; '.join(details)}"
                 await environment.sleep(_POLL_S)
         return None
+
+    def _describe_load(self, limit_s: float, began_ns: int) -> list[str]:
+        overload = self.lost_time.describe_overload(limit_s, began_ns)
+        return [overload] if overload else []
 
     async def _join(self) -> str | None:
         """Make one attempt to form the cluster. Return the error, or None on success.
@@ -166,6 +171,7 @@ class Cluster(LiveNodes):
         limit_s: float,
         on_poll: Callable[[Mapping[Node, NodeStatus]], Awaitable[None]] | None = None,
         awaits_logs: bool = True,
+        since_ns: int | None = None,
     ) -> Problem | None:
         """Wait until the cluster is healthy and every node has caught up with the leader's log.
 
@@ -174,10 +180,11 @@ class Cluster(LiveNodes):
         that refuse to work are left out, and noted in `DamagedNodes.absent`.
 
         `on_poll` gets the statuses whenever the wait continues. Without `awaits_logs`, no node needs to catch up.
+        The limit counts from `since_ns`, or else from now, and allows for a busy machine (`cluster.load`).
         """
         nodes = self.environment.nodes
         target_by_term = dict[int, int]()
-        deadline_ns = self.environment.now_ns() + int(limit_s * 1e9)
+        began_ns = self.environment.now_ns() if since_ns is None else since_ns
         next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
         damaged = self.damaged
         patient_until_ns = self.environment.now_ns() + int(PATIENCE_S * 1e9)
@@ -192,6 +199,7 @@ class Cluster(LiveNodes):
 
         while True:
             statuses = await self.statuses()
+            deadline_ns = self.lost_time.find_deadline_ns(limit_s, began_ns)
             if (problem := find_problem(())) is None:
                 return None
             if (behind := damaged.find_behind(statuses)) and (

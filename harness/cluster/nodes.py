@@ -11,6 +11,7 @@ from splitbrain.harness.cluster.crash_gate import CrashGate
 from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import KILLED, PAUSED, SHUT_DOWN, UPGRADED, DisruptionLedger
+from splitbrain.harness.cluster.load import LostTime
 from splitbrain.harness.cluster.start_hooks import StartHooks
 from splitbrain.harness.environments.base import (
     Capability,
@@ -44,6 +45,7 @@ class LiveNodes:
         self.on_all = environment.on_all
         self.leadership = Leadership()
         self.exits = ExitMonitor(environment)
+        self.lost_time = LostTime()
         self.served_ns: dict[Node, int] = {}
         """When the latest operation was invoked that a client of each node got an answer to."""
         self.ledger = DisruptionLedger(environment, self.exits, self.served_ns)

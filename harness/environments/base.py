@@ -33,6 +33,7 @@ from splitbrain.harness.agent.measurements import (
     ProcessCounts,
     ProcessExit,
     ProcessSample,
+    SchedulerSample,
 )
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.crash_recorder import CrashRecorder
@@ -455,6 +456,10 @@ class Machines(Runtime):
         """Return the state of the node's process and the length of its log. On real nodes, cheaper than `observe`."""
         observation = await self.observe(node)
         return ProcessSample(observation.pid is not None, observation.paused)
+
+    async def sample_scheduler(self, node: Node) -> SchedulerSample | None:
+        """Return how long the node has waited for a processor; None if it is down, or if that cannot be measured."""
+        return None
 
     @abstractmethod
     async def fetch(self, directory: Path) -> None:

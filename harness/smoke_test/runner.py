@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.harness.agent.deadline import read_load
 from splitbrain.harness.clients.wrapper import BrokenClients
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
@@ -20,7 +19,6 @@ from splitbrain.harness.environments.sim.programs.escapes import CannotSimulate
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageError
 from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, start_nodes
-from splitbrain.harness.run.load import blames_timeout, report_load
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.smoke_test import clients, data, members, nodes, start_hook
 from splitbrain.harness.smoke_test.cluster import Fixture
@@ -146,7 +144,6 @@ class SmokeTest:
         try:
             return Finding(step.name, StepOutcome.RIGHT, await step.run(fixture))
         except StepFailed as failure:
-            _warn_of_overload(fixture.environment, failure)
             return Finding(step.name, StepOutcome.CHANGE, await self._describe_node_exit(step, fixture) or str(failure))
         except StepSkipped as reason:
             return Finding(step.name, StepOutcome.UNTRIED, str(reason))
@@ -165,13 +162,6 @@ class SmokeTest:
             except StepFailed as ended:
                 return str(ended)
         return None
-
-
-def _warn_of_overload(environment: Environment, failure: StepFailed) -> None:
-    """Warn if the step has failed by a timeout on an overloaded machine, since the adapter may then be right."""
-    if environment.policy.depends_on_load and blames_timeout(str(failure)):
-        for gap in report_load(read_load()):
-            environment.warnings.add(gap.topic, gap.message, gap.advice)
 
 
 def run_smoke_test(

@@ -99,6 +99,11 @@ def read_cpu_s(pid: int) -> float:
     return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
 
 
+def read_cpu_ticks(pid: int) -> int:
+    """Return the CPU time of a process and of the children that it has reaped, in clock ticks; 0 if it is gone."""
+    return sum(map(int, _read_stat(Path(f"/proc/{pid}/stat"))[11:15]))
+
+
 def all_pids() -> list[int]:
     """Return the pids of all processes that can be seen from here."""
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]

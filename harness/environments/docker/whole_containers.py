@@ -32,6 +32,7 @@ from splitbrain.harness.agent.measurements import (
     ProcessCounts,
     ProcessExit,
     ProcessSample,
+    SchedulerSample,
 )
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.agent.processes.tree import decode_exit_status
@@ -382,6 +383,11 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         running = await self._inspect_running(node)
         is_paused = bool(running) and all(state.paused for state in running.values())
         return ProcessSample(bool(running), is_paused, sum(stream.printed_bytes for stream in streams))
+
+    async def sample_scheduler(self, node: Node) -> SchedulerSample | None:
+        """Read this machine's /proc, since the agent cannot see the processes of another container."""
+        sample = partial(containers.sample_containers, names=list(self._role_containers(node).values()))
+        return await self._engine.call(f"look at {node}", sample, ENGINE_DEADLINE_S)
 
     async def count_printed_bytes(self, node: Node) -> int:
         """Read the whole log, because the streams lag behind and may miss a short life of a container."""

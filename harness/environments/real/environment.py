@@ -22,7 +22,15 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.deadline import choose_bound_s
 from splitbrain.harness.agent.log_search.stream import SearchedLog
-from splitbrain.harness.agent.measurements import HELD, NO_ROLE, Listener, ProcessCounts, ProcessExit, ProcessSample
+from splitbrain.harness.agent.measurements import (
+    HELD,
+    NO_ROLE,
+    Listener,
+    ProcessCounts,
+    ProcessExit,
+    ProcessSample,
+    SchedulerSample,
+)
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.agent.processes.exec_supervisor import GAP_MARKER, CommandResult
 from splitbrain.harness.agent.processes.supervisor import OTHER_LOGS_FILE
@@ -587,6 +595,10 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     async def sample_process(self, node: Node) -> ProcessSample:
         return msgspec.convert(await self._call_agent(node, "sample"), ProcessSample)
+
+    async def sample_scheduler(self, node: Node) -> SchedulerSample | None:
+        sample = await self._call_agent(node, "sample_scheduler")
+        return None if sample is None else msgspec.convert(sample, SchedulerSample)
 
     async def read_file(self, node: Node, name: str) -> bytes | None:
         return await self._transfer.read(node, name)

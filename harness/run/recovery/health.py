@@ -17,7 +17,8 @@ async def wait_until_healthy(subject: Subject, attempt: Attempt) -> Findings:
     """Wait until the nodes say that the cluster is healthy. A node that interrupted the last attempt must run again."""
     cluster = subject.cluster
     updates = CatchUpUpdates(subject)
-    problem = await cluster.wait_healthy(attempt.clock.remaining_s, updates.send_if_due)
+    clock = attempt.clock
+    problem = await cluster.wait_healthy(clock.limit_s, updates.send_if_due, since_ns=clock.counts_from_ns)
     if updates.were_due:
         attempt.exits.note_lagging_logs()
     if problem is not None:
