@@ -32,8 +32,9 @@ def check_campaign(store):
     needs(cli("show", run), excuse["reason"], row["warnings"]["damage"])
     cli("report", run)
     assert excuse["until"] in (run / "report.html").read_text()
-    cli("gate", run.parent, "--store", store)
-    cli("gate", run.parent, "--store", store, "--faults", 100, code=2)
+    cli("gate", run.parent, "--store", store, code=2)  # the warning `damage` is not accepted
+    cli("gate", run.parent, "--store", store, "--fail-on-warnings", "none")
+    cli("gate", run.parent, "--store", store, "--fail-on-warnings", "none", "--faults", 100, code=2)
 
 
 check_campaign("stored")
