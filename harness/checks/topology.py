@@ -67,17 +67,17 @@ def list_members(groups: Collection[Set[Node]], nodes: Sequence[Node]) -> tuple[
 
 
 def describe_topology(topology: Topology) -> list[str]:
-    """Return clauses such as "before the faults, a key's read was served by all nodes"."""
+    """Return clauses such as "before any fault, all nodes served read"."""
     kinds_by_server = defaultdict[tuple[bool, str], list[str]](list)
     for kind, row in topology.rows.items():
         kinds_by_server[row.is_declared, _name_servers(row)].append(kind)
     clauses = []
-    for is_declared, source in ((True, "as `serves` declares"), (False, "before the faults")):
+    for is_declared, source in ((True, "as `serves` declares"), (False, "before any fault")):
         parts = [f"{who} {', '.join(kinds)}" for (own, who), kinds in kinds_by_server.items() if own == is_declared]
         if parts:
             clauses.append(f"{source}, {' and '.join(parts)}")
     if topology.idle:
-        clauses.append(f"{', '.join(topology.idle)} served nothing before the faults")
+        clauses.append(f"{', '.join(topology.idle)} served nothing before any fault")
     return clauses
 
 

@@ -66,7 +66,7 @@ class ComposeSystem(System):
     - `nodes`, `port`, `jobs`, `reachable`, `data` and `copied`, which are described below
     - what to test: `workloads`, `version`, `upgrade_image`, `max_value_bytes`, `max_keys` and `can_delete`
     - the promises: `versions`, `promised_consistency`, `convergence_s`, `lease_s`, `lease_margin_s`, `redelivers`,
-      `session_scans`, `buffers_updates` and `may_rejoin_as_standby`
+      `session_scans`, `buffers_updates`, `last_write_wins`, `serves` and `may_rejoin_as_standby`
     - the leader: `has_leader`, `has_failover`, `followers_may_read` and `election`
     - the faults: `include_faults`, `exclude_faults` and `tolerated_faults`
     - logs and exits: `logs`, `fatal_log_patterns`, `expected_exits` and `node_exit_is_failure`

@@ -12,7 +12,8 @@ from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.recovery import describe_failure
+from splitbrain.harness.checks.recovery import describe_failure, doubt_silence
+from splitbrain.harness.checks.topology import describe_topology, format_declaration
 from splitbrain.harness.clients.base import (
     ANSWERS,
     Definite,
@@ -23,7 +24,8 @@ from splitbrain.harness.clients.base import (
     is_mismatch,
     is_timeout_error,
 )
-from splitbrain.harness.environments.base import Node
+from splitbrain.harness.environments.base import Deployment, Node
+from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import find_blocking, short_repr, use_and_close_client
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
@@ -153,6 +155,24 @@ async def check_versions(fixture: Fixture) -> str:
     return f"the version increased with each of {len(versions)} updates"
 
 
+async def check_topology(fixture: Fixture) -> str:
+    """Find out which nodes serve a key, as a run does before its first fault, and return the line that declares it."""
+    if len(fixture.test.nodes) == 1:
+        return "the only node serves every key"
+    with closing(fixture.competition) as competition:
+        try:
+            topology = await competition.learn_topology()
+        except EnvironmentFailure as failure:
+            raise StepFailed(str(failure)) from None
+    if topology is None or not topology.rows:
+        raise StepSkipped("a custom workload has no audit" if topology is None else "no node served anything")
+    clauses = describe_topology(topology)
+    if not all(row.is_declared for row in topology.rows.values()):
+        separator = ":" if isinstance(fixture.environment, Deployment) else " ="
+        clauses.append(f"if that always holds, declare: serves{separator} {format_declaration(topology)}")
+    return "; ".join(clauses)
+
+
 async def check_concurrent_clients(fixture: Fixture) -> str:
     """Run several clients on the same keys concurrently, and end and check that as a run would.
 
@@ -161,8 +181,9 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
     """
     await fixture.mark_files()  # what a node writes only once, at its first requests, is no update
     with closing(fixture.competition) as competition:
+        first_index = len(competition.events)
         await competition.run_workload()
-        concurrent = competition.events
+        concurrent = competition.events[first_index:]
         fixture.examples = {event.f: event for event in concurrent if event.type == "invoke"}
         await _require_no_blocking(fixture)
         _require_answers(concurrent)
@@ -177,6 +198,9 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
     if result.verdict is Verdict.INVALID:
         raise StepFailed(f"the history is invalid even without faults: {result.reason}")
     if failure := describe_failure(fixture.test, recovery, events):
+        failure = doubt_silence(fixture.test, recovery, failure, fixture.cluster.lost_time)
+        if failure.verdict is Verdict.UNKNOWN:
+            raise StepSkipped(f"no verdict: {failure.reason}")
         raise StepFailed(f"a run would fail even without faults: {failure.reason}")
     if result.verdict is Verdict.UNKNOWN:
         raise StepSkipped(f"no verdict: {result.reason}")

@@ -9,10 +9,12 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.findings import Recovery
+from splitbrain.harness.checks.topology import Topology
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run.actors import create_driver, create_subject, create_workers
 from splitbrain.harness.run.recovery import examine
+from splitbrain.harness.run.recovery.calm import learn_topology
 from splitbrain.harness.run.recovery.lagging_logs import wait_for_health
 from splitbrain.harness.run.recovery.subject import Healing
 from splitbrain.harness.run.session import Session
@@ -39,10 +41,21 @@ class Competition:
         """The history so far."""
         return self._session.recorder.events()
 
+    async def learn_topology(self) -> Topology | None:
+        """Go through the calm of a run. Returns None for a custom workload, and raises as `learn_topology` does."""
+        session = self._session
+        if session.audited_workload is None:
+            return None
+        if session.cluster.has_status:
+            session.keys.keep_catch_up_key()
+        topology = await learn_topology(create_subject(session, self._driver, self._workers))
+        session.keys.skip_used()
+        return topology
+
     async def run_workload(self) -> None:
         session = self._session
         test = session.test
-        if session.cluster.has_status:
+        if session.cluster.has_status and session.keys.catch_up_key is None:
             session.keys.keep_catch_up_key()
         pace = replace(session.pace, nodes=max(_MIN_NODES_FOR_PACE, len(test.nodes)))
         added_s = _SLOW_CALLS_PER_CLIENT * max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)

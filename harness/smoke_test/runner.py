@@ -77,6 +77,7 @@ STEPS = (
     Step("sizes", data.check_sizes, ("read back",), frozenset({"read", "write"})),
     Step("erase", data.check_erase, ("read back",), frozenset({"read", "write"})),
     Step("remove", data.check_remove, ("start",), frozenset({"add", "members"})),
+    Step("serves", clients.check_topology, ("start", "read", "write")),
     Step("compete", clients.check_concurrent_clients, ("start", "read", "write")),
     Step("data", nodes.check_data, ("start",)),
     Step("close", clients.check_close, ("start",)),

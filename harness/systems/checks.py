@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from splitbrain.checkers.history import History
     from splitbrain.checkers.result import Failure
     from splitbrain.harness.nodes.location import NodeLocation
-    from splitbrain.harness.systems.base import System
 
     _Answer = bool | str | Failure | Sequence[Failure] | None
 
@@ -92,23 +91,20 @@ def validate_data_attributes(system: str, max_value_bytes: object, can_delete: o
 _SERVINGS = ("one", "some", "fixed", "all")
 
 
-def validate_recovery_attributes(adapter: System | type[System]) -> None:
+def validate_recovery_attributes(
+    system: str, max_keys: object, serves: object, last_write_wins: object, may_rejoin_as_standby: object
+) -> None:
     """Raise `UsageError` for a wrong value. That of a property is validated once there is an instance."""
-    system = adapter.name
-    max_keys: object = adapter.max_keys
     is_count = type(max_keys) is int and max_keys > 0
     if not (is_count or max_keys is None or isinstance(max_keys, property)):
         raise UsageError(f"--system {system}: max_keys must be a positive integer, not {short(repr(max_keys))}")
-    serves: object = adapter.serves
     rows = serves.values() if isinstance(serves, Mapping) else [serves]
     if not (serves is None or isinstance(serves, property) or all(row in _SERVINGS for row in rows)):
         expected = f"one of {', '.join(_SERVINGS)}, or a mapping from kinds of operation to these"
         raise UsageError(f"--system {system}: serves must be {expected}, not {short(repr(serves))}")
-    last_write_wins: object = adapter.last_write_wins
     if not isinstance(last_write_wins, bool | property | None):
         given = short(repr(last_write_wins))
         raise UsageError(f"--system {system}: last_write_wins must be True, False or None, not {given}")
-    may_rejoin_as_standby: object = adapter.may_rejoin_as_standby
     if not isinstance(may_rejoin_as_standby, bool | property):
         given = short(repr(may_rejoin_as_standby))
         raise UsageError(f"--system {system}: may_rejoin_as_standby must be True or False, not {given}")

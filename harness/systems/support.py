@@ -78,7 +78,9 @@ def find_max_value_bytes(system: System) -> int | None:
 
 def find_max_keys(system: System) -> int | None:
     """Return how many keys a run may use, or None if there is no limit. Raises `UsageError`."""
-    validate_recovery_attributes(system)
+    validate_recovery_attributes(
+        system.name, system.max_keys, system.serves, system.last_write_wins, system.may_rejoin_as_standby
+    )
     return system.max_keys
 
 

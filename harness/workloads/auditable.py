@@ -71,11 +71,10 @@ class ReadsByUpdating(Protocol):
 
 
 class LargeUpdate(NamedTuple):
-    """A `value` of `size` bytes that a `key` has accepted."""
+    """The `size` in bytes of a value that a `key` has accepted."""
 
     size: int
     key: Key
-    value: int
 
 
 class Group(NamedTuple):
@@ -83,6 +82,8 @@ class Group(NamedTuple):
 
     kind: str
     keys: tuple[Key, ...]
+    build: Callable[[Callable[[], int]], Template]
+    """Returns the operation, given a source of new values."""
 
 
 class Missing(NamedTuple):
@@ -157,10 +158,6 @@ class Auditable(Workload):
         """Return requests with several of these keys, such that some are likely to span shards."""
         return ()
 
-    def build_group_request(self, group: Group, new_value: Callable[[], int]) -> Template:
-        """Return the operation for one of the requests of `list_groups`."""
-        raise NotImplementedError
-
     def find_kind(self, event: Event | Template) -> str:
         """Return the kind of an operation."""
         return "read" if event.f == FINAL_READ else event.f
@@ -193,9 +190,14 @@ class Auditable(Workload):
         """Return whether the system stores the value in a few bytes, so that no limit on sizes can refuse it."""
         return True
 
-    def list_large_values(self) -> Sequence[LargeUpdate]:
-        """If values have many sizes, return a value of the largest size."""
-        return ()
+    @property
+    def max_size(self) -> int | None:
+        """The size of the largest value in bytes, if values have many sizes."""
+        return None
+
+    def has_size(self, value: int, size: int) -> bool:
+        """Return whether the system stores the value in that many bytes, or nearly as many."""
+        return False
 
     def list_largest_updates(self, events: Sequence[Event]) -> Sequence[LargeUpdate]:
         """If values have many sizes, return the largest acknowledged update for each power of two."""

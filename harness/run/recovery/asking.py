@@ -63,17 +63,23 @@ async def _never() -> bool:
 
 
 class Asker:
-    """The questions of one audit to the `nodes`. All questions end once `is_interrupted` returns True."""
+    """The questions of one audit to the `nodes`. All questions end once `is_interrupted` returns True.
+
+    With `spares_hanging_nodes`, a node that hangs is left alone even if it owes a duty that another node has served.
+    """
 
     def __init__(
-        self, subject: Subject, nodes: Sequence[Node], is_interrupted: Callable[[], Awaitable[bool]] = _never
+        self,
+        subject: Subject,
+        nodes: Sequence[Node],
+        is_interrupted: Callable[[], Awaitable[bool]] = _never,
+        spares_hanging_nodes: bool = False,
     ) -> None:
         self.answers: dict[Duty, list[Answer]] = {}
         self.sender = Sender(subject, nodes)
         self.progress_s = subject.clients.now_s()
         """When a node has last done what a duty asked."""
-        self.spares_hanging_nodes = False
-        """Whether a node that hangs is left alone even if it owes a duty, provided that another node has served it."""
+        self._spares_hanging_nodes = spares_hanging_nodes
         self._subject = subject
         self._clients = subject.clients
         self._is_interrupted = is_interrupted
@@ -259,7 +265,7 @@ class Asker:
         if not self._hangs(duty, node):
             return False
         answers = self.answers[duty]
-        is_owed = node in duty.owing and not self.spares_hanging_nodes
+        is_owed = node in duty.owing and not self._spares_hanging_nodes
         is_needed = is_owed or not any(answer.is_good for answer in answers)
         is_in_use = not self._busy.isdisjoint(self._threads[node])
         return not is_needed or (not is_last_try and (is_in_use or self._describe_failure(duty) in self._hopeless))

@@ -31,8 +31,8 @@ _TURN_PAUSES_S = (0, 0.15, 0.4)
 """Turns are repeated more slowly, since a rate limit or a conflict may have refused one."""
 
 
-async def learn_topology(subject: Subject) -> None:
-    """Fill in the subject's table of successes. Raises `EnvironmentFailure` if the cluster does not meet `serves`."""
+async def learn_topology(subject: Subject) -> Topology:
+    """Return the topology, and note it among the successes. Raises `EnvironmentFailure` if `serves` is not met."""
     with subject.avoid_overload(), subject.recorder.probing():
         calm = _Calm(subject)
         await calm.store_keys()
@@ -42,15 +42,17 @@ async def learn_topology(subject: Subject) -> None:
             answers = await calm.survey()
             topology = await calm.conclude(answers)
 
-    successes = subject.successes
-    successes.topology = topology
     deleted = {duty.keys[0] for duty in answers if duty.kind == subject.audited.key_delete_kind}
+    calm_servers: dict[Key, dict[str, Set[Node]]] = {}
+    group_servers = {}
     for duty, own in answers.items():
         servers = list_servers(own)
         if duty.group is not None and servers:
-            successes.group_servers[duty.group] = servers
+            group_servers[duty.group] = servers
         elif duty.topic == EVERY_KEY and duty.keys[0] not in deleted:
-            successes.calm_servers.setdefault(duty.keys[0], {})[duty.kind] = servers
+            calm_servers.setdefault(duty.keys[0], {})[duty.kind] = servers
+    subject.successes.note_calm(topology, calm_servers, group_servers)
+    return topology
 
 
 def read_declared(subject: Subject) -> dict[str, Serving]:
@@ -81,9 +83,7 @@ class _Calm:
         self._startup_until_s = now_s + subject.test.timeouts.startup_timeout
 
     def _create_asker(self) -> Asker:
-        asker = Asker(self._subject, self._nodes)
-        asker.spares_hanging_nodes = True
-        return asker
+        return Asker(self._subject, self._nodes, spares_hanging_nodes=True)
 
     async def _ask(self, duties: Sequence[Duty], until_s: float = 0) -> Answers:
         asker = self._asker
@@ -119,8 +119,9 @@ class _Calm:
         for group in workload.list_groups(self._keys) if self._keys else ():
             duties.append(Duty(SEVERAL_KEYS, Action.UPDATE, group.kind, (None,), nodes, nodes, group=group))
         # An audit repeats the sizes that the history shows, and a short run may have no large value.
-        for key, large in zip(self._keys, workload.list_large_values(), strict=False):
-            duties.append(Duty(SIZE, Action.UPDATE, workload.list_update_kinds()[0], (key,), nodes, large=large))
+        if self._keys and workload.max_size is not None:
+            kind = workload.list_update_kinds()[0]
+            duties.append(Duty(SIZE, Action.UPDATE, kind, (self._keys[0],), nodes, size=workload.max_size))
         return await self._ask(duties)
 
     def _list_kinds(self) -> list[Duty]:

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.workloads.auditable import Group, LargeUpdate, Missing
+from splitbrain.harness.workloads.auditable import Group, Missing
 
 
 class Action(Enum):
@@ -43,7 +43,8 @@ class Duty(Struct, frozen=True, eq=False):
     follows_update: bool = False
     """Whether the duty waits for the effect of the audit's own update, and so gets the whole timeout."""
     group: Group | None = None
-    large: LargeUpdate | None = None
+    size: int | None = None
+    """The size of the value in bytes, unless it is small."""
 
 
 class Answer(Struct, frozen=True):

@@ -151,7 +151,7 @@ def _name_request(duty: Duty, kind: str, terms: Terms) -> str:
         return f"{kind} on {' and '.join(map(format_key, duty.group.keys))} together"
     if len(duty.keys) > 1:
         return kind
-    size = "" if duty.large is None else f" of {duty.large.size} bytes"
+    size = "" if duty.size is None else f" of {duty.size} bytes"
     age = "the new " if duty.topic == NEW_KEY and duty.keys != (None,) else ""
     return f"{kind}{size} on {age}{terms.name_key(duty.keys[0])}"
 

@@ -22,7 +22,7 @@ async def examine_under_lasting_faults(subject: Subject) -> Recovery:
     await warm_up(subject)
     operations = FinalOperations(subject, exits, clock.began_ns)
     first_index = len(subject.recorder)
-    unserved = await operations.request_all_keys(ONE_ATTEMPT if lost else clock.keys_deadline_ns)
+    unserved = await operations.request_all_keys((lambda: ONE_ATTEMPT) if lost else clock.find_keys_deadline_ns)
     findings = report_unserved_keys(subject, unserved, first_index) + Findings(end_ns=subject.now_ns())
     if unserved:
         cluster.ledger.doubt_recovery(await _find_doubt(subject), clock.began_ns)

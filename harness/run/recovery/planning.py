@@ -27,9 +27,6 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.duties import Action, Answers, Duty, list_servers
 from splitbrain.harness.workloads.auditable import Auditable, LargeUpdate
 
-_NEW = object()
-"""Stands for a key that the calm did not have."""
-
 
 class Planner(Struct, frozen=True, kw_only=True):
     """A source of duties. Duties with the same key must be met in the order in which they are listed."""
@@ -53,14 +50,14 @@ class Planner(Struct, frozen=True, kw_only=True):
         """The kinds of update that have worked. The first stores data."""
         return [kind for kind in self.workload.list_update_kinds() if kind in self.successes.kinds]
 
-    def list_owing(self, kind: str, key: object) -> list[Node]:
-        """Return the nodes that must serve the kind on this very key."""
+    def list_owing(self, kind: str, key: Key, is_new: bool = False) -> list[Node]:
+        """Return the nodes that must serve the kind on this very key. A key `is_new` if it is created anew."""
         row = self.topology.rows.get(kind)
         servers: Collection[Node] = ()
         if row is not None and row.serves == ALL:
             servers = self.nodes
         elif row is not None and row.serves == FIXED:
-            servers = self.successes.calm_servers.get(key, {}).get(kind, ())  # type: ignore[call-overload]
+            servers = () if is_new else self.successes.calm_servers.get(key, {}).get(kind, ())
         return [node for node in self.nodes if node in servers and node in self.bound]
 
     def _draw(self, kind: str, owing: Sequence[Node]) -> list[Node]:
@@ -76,7 +73,7 @@ class Planner(Struct, frozen=True, kw_only=True):
     def look(self, key: Key, follows_update: bool = False, is_new: bool = False) -> Duty:
         """Look at the key through every node or, if a look changes the key, through one."""
         kind = self.workload.look_kind
-        owing = self.list_owing(kind, _NEW if is_new else key)
+        owing = self.list_owing(kind, key, is_new)
         duty = Duty(EVERY_KEY, Action.LOOK, kind, (key,), self.readers, owing, follows_update=follows_update)
         if self.workload.read_kind is None:
             return replace(duty, owing=self._draw(kind, owing))
@@ -84,7 +81,7 @@ class Planner(Struct, frozen=True, kw_only=True):
 
     def update(self, topic: str, key: Key, kind: str = "") -> Duty:
         kind = kind or self.update_kinds[0]
-        owing = self.list_owing(kind, _NEW if topic == NEW_KEY else key)
+        owing = self.list_owing(kind, key, is_new=topic == NEW_KEY)
         return Duty(topic, Action.UPDATE, kind, (key,), self.nodes, self._draw(kind, owing))
 
     # -- the lists
@@ -104,7 +101,7 @@ class Planner(Struct, frozen=True, kw_only=True):
         duties: list[Duty] = []
         for large in updates:
             look = self.look(large.key, follows_update=True)
-            duties += look, replace(self.update(SIZE, large.key), large=large)
+            duties += look, replace(self.update(SIZE, large.key), size=large.size)
         return duties
 
     def list_groups(self) -> list[Duty]:
@@ -125,7 +122,7 @@ class Planner(Struct, frozen=True, kw_only=True):
         duties = []
         for kind in kinds if keys else ():
             action = Action.UPDATE if kind in self.workload.list_update_kinds() else Action.PEEK
-            nodes = self._list_sharing(kind) if has_old else self.list_owing(kind, _NEW)
+            nodes = self._list_sharing(kind) if has_old else self.list_owing(kind, None, is_new=True)
             for node in [node for node in nodes if (kind, node) not in served]:
                 choices = self._order_for(node, kind, keys)
                 duties.append(Duty(ONE_NODE, action, kind, choices, (node,), (node,)))

@@ -19,6 +19,8 @@ from splitbrain.harness.workloads.auditable import Missing, NoSuccess
 _FIRST_VALUE = 1_000_000_000
 _VALUES_PER_EVENT = 16
 """A sender's values begin above those of all earlier senders, which have used fewer than this for each event."""
+_LARGE_VALUES_PER_EVENT = 100_000
+"""Most values are skipped in the search for a size."""
 
 
 class Sender:
@@ -34,6 +36,7 @@ class Sender:
         self._workload = subject.audited
         self._first_index = len(subject.recorder)
         self._values = filter(self._workload.is_small, count(_FIRST_VALUE + self._first_index * _VALUES_PER_EVENT))
+        self._large_values = count(_FIRST_VALUE + self._first_index * _LARGE_VALUES_PER_EVENT)
         self._states = defaultdict[Key, dict[Node, object]](dict)
         """What each node has last shown of each key, the latest last."""
         self._events = defaultdict[Key, list[Event]](list)
@@ -58,7 +61,7 @@ class Sender:
         key = probe.key
         states = self._states[key]
         if duty.group is not None:
-            await probe.perform(workload.build_group_request(duty.group, probe.new_value))
+            await probe.perform(duty.group.build(probe.new_value))
         elif duty.action is Action.FINAL_READ:
             await probe.perform(Template(FINAL_READ, key))
         elif duty.action is Action.UPDATE:
@@ -107,8 +110,11 @@ class Sender:
         """Return the events of the key, and then those of the faults."""
         return [*self._list_key_events(key), *self._faults]
 
-    def new_value(self) -> int:
-        return next(self._values)
+    def new_value(self, size: int | None) -> int:
+        """Return a value that no update has had: a small one, or else one of that size."""
+        if size is None:
+            return next(self._values)
+        return next(value for value in self._large_values if self._workload.has_size(value, size))
 
 
 class _Probe:
@@ -124,7 +130,7 @@ class _Probe:
         self.began_s = subject.clients.now_s()
         self._sender = sender
         self._subject = subject
-        self._large = duty.large
+        self._size = duty.size
 
     async def perform(self, operation: Template) -> Event:
         self.last_kind = self._subject.audited.find_kind(operation)
@@ -165,7 +171,7 @@ class _Probe:
             self._sender.changed.update(dict.fromkeys(workload.find_keys(operation)))
 
     def new_value(self) -> int:
-        return self._sender.new_value() if self._large is None else self._large.value
+        return self._sender.new_value(self._size)
 
     def list_events(self) -> Sequence[Event]:
         return self._sender.list_events(self.key)
