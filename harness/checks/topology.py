@@ -17,6 +17,7 @@ from collections.abc import Collection, Mapping, Sequence, Set
 from typing import Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from splitbrain.harness.environments.base import Node
 
@@ -24,6 +25,9 @@ ONE: Final = "one"
 SOME: Final = "some"
 FIXED: Final = "fixed"
 ALL: Final = "all"
+
+GROUPS: Final = (SOME, FIXED)
+"""The rows whose nodes are learned even if the row is declared."""
 
 Serving = Literal["one", "some", "fixed", "all"]
 
@@ -60,6 +64,15 @@ def learn_row(servers: Collection[Set[Node]], nodes: Sequence[Node], can_take_tu
     if any(len(group) < len(members) for group in servers):
         return Row(SOME, members)
     return Row(ALL if len(members) == len(nodes) else FIXED, members)
+
+
+def admit(topology: Topology, latecomers: Collection[Node]) -> Topology:
+    """Return the topology in which these idle nodes, which were only late, belong to every group."""
+    rows = {
+        kind: replace(row, nodes=(*row.nodes, *latecomers)) if row.serves in GROUPS else row
+        for kind, row in topology.rows.items()
+    }
+    return Topology(rows, idle=tuple(node for node in topology.idle if node not in latecomers))
 
 
 def list_members(groups: Collection[Set[Node]], nodes: Sequence[Node]) -> tuple[Node, ...]:

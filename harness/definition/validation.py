@@ -178,7 +178,8 @@ def _find_unknown_kinds(system: type[System]) -> list[str]:
     audited = [workload for workload in workloads if isinstance(workload, Auditable)]
     known = {kind for workload in audited for kind in workload.list_possible_kinds()}
     if unknown := sorted(map(str, system.serves.keys() - known)):
-        return [f"--system {system.name}: serves has no {short(unknown[0])}; choose from {', '.join(sorted(known))}"]
+        problem = f"in serves, {short(unknown[0])} is no kind of operation"
+        return [f"--system {system.name}: {problem}; `splitbrain try` prints the kinds of your workload"]
     return []
 
 

@@ -100,7 +100,7 @@ def validate_recovery_attributes(
         raise UsageError(f"--system {system}: max_keys must be a positive integer, not {short(repr(max_keys))}")
     rows = serves.values() if isinstance(serves, Mapping) else [serves]
     if not (serves is None or isinstance(serves, property) or all(row in _SERVINGS for row in rows)):
-        expected = f"one of {', '.join(_SERVINGS)}, or a mapping from kinds of operation to these"
+        expected = f"{', '.join(map(repr, _SERVINGS))}, or a mapping from kinds of operation to these"
         raise UsageError(f"--system {system}: serves must be {expected}, not {short(repr(serves))}")
     if not isinstance(last_write_wins, bool | property | None):
         given = short(repr(last_write_wins))

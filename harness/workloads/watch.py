@@ -380,8 +380,7 @@ class Watch(Auditable):
                 restless = Slot(thread, RESTLESS)
                 reads_whole_log = thread in range(pace.nodes)  # one thread for each node
                 cursors[restless] = Cursor(after=0 if reads_whole_log else streams.get(restless).after)
-            # Each key needs a stream. Without scans, only streams can show each node's copy of the key.
-            if not cursors or (pace.retires_keys and "scan" not in self.calls):
+            if pace.retires_keys or not cursors:  # the node that served the key's streams may no longer do so
                 cursors |= {Slot(thread, RESTLESS): Cursor() for thread in pollers}
             generators.append(CatchUp(replace(streams, cursors=cursors), int(limit_s * 1e9)))
         # The phase must outlast `limit_s`, after which a stream that has stalled gets its final watch.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from itertools import count
 
 from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.checkers.models.properties import FINAL_READ
@@ -15,12 +14,6 @@ from splitbrain.harness.generator import Template
 from splitbrain.harness.run.recovery.duties import Action, Answer, Duty
 from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.workloads.auditable import Missing, NoSuccess
-
-_FIRST_VALUE = 1_000_000_000
-_VALUES_PER_EVENT = 16
-"""A sender's values begin above those of all earlier senders, which have used fewer than this for each event."""
-_LARGE_VALUES_PER_EVENT = 100_000
-"""Most values are skipped in the search for a size."""
 
 
 class Sender:
@@ -35,8 +28,6 @@ class Sender:
         """The nodes that have served a kind on a key, the latest last."""
         self._workload = subject.audited
         self._first_index = len(subject.recorder)
-        self._values = filter(self._workload.is_small, count(_FIRST_VALUE + self._first_index * _VALUES_PER_EVENT))
-        self._large_values = count(_FIRST_VALUE + self._first_index * _LARGE_VALUES_PER_EVENT)
         self._states = defaultdict[Key, dict[Node, object]](dict)
         """What each node has last shown of each key, the latest last."""
         self._events = defaultdict[Key, list[Event]](list)
@@ -112,9 +103,10 @@ class Sender:
 
     def new_value(self, size: int | None) -> int:
         """Return a value that no update has had: a small one, or else one of that size."""
+        values = self.subject.keys.probe_values
         if size is None:
-            return next(self._values)
-        return next(value for value in self._large_values if self._workload.has_size(value, size))
+            return next(filter(self._workload.is_small, values))
+        return next(value for value in values if self._workload.has_size(value, size))
 
 
 class _Probe:

@@ -52,8 +52,6 @@ def suits(name, workload):
     match name:
         case "size-limit" | "limit-by-key" | "large-refused" | "old-large-refused":
             return workload in REGISTERS  # no other values vary in size
-        case "quota":
-            return workload in REGISTERS  # only these delete keys, without which a quota looks like a defect
         case "deletes-ignored":
             return workload in (*REGISTERS, *SETS, *DIRECTORIES)
         case "lagging":

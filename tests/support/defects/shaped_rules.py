@@ -58,7 +58,6 @@ LIMITS = (
     "size-limit",
     "limit-by-key",
     "rate-limit",
-    "quota",
     "declared-quota",
     "idle-timeout",
     "lagging",

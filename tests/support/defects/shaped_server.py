@@ -114,14 +114,13 @@ class Shape:
             "late-joiner": lambda: first.node == SPARE and time.monotonic() < self._first_request_s + rules.JOIN_S,
             "size-limit": lambda: first.size > rules.MAX_SIZE,
             "limit-by-key": lambda: first.size > rules.MAX_SIZE and first.key % 2 == 1,
-            "quota": lambda: self._exceeds_quota(accesses),
             "declared-quota": lambda: self._exceeds_quota(accesses),
             "rate-limit": lambda: not self._take_token(),
         }
         return next((name for name, refuses in refusals.items() if name in self._names and refuses()), None)
 
     def has_room(self):
-        has_quota = "quota" in self._names or "declared-quota" in self._names
+        has_quota = "declared-quota" in self._names
         return not has_quota or len(self._data.list_keys()) < rules.MAX_KEYS
 
     def lags(self, access):
