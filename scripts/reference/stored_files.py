@@ -99,6 +99,8 @@ SECTIONS = (
     Section("### Excuses", "harness.cluster.ledger:Excuse", ("cause",)),
     Section("### A clock error", "harness.cluster.ledger:ClockError"),
     Section("### Audit", "harness.checks.audit:Audit"),
+    Section("### Topology", "harness.checks.topology:Topology"),
+    Section("### A row of the topology", "harness.checks.topology:Row"),
     Section("### What the audit checked", "harness.checks.obligations:Obligation"),
     Section("### Topics of the audit", "harness.checks.obligations:EVERY_KEY", ("topic", "the audit checks that")),
     Section("### Where the audit failed", "harness.checks.obligations:Evidence"),

@@ -25,7 +25,7 @@ from splitbrain.harness.safety.escape import short
 
 _QUIET_S = 0.5
 """Refused requests are repeated until nothing has succeeded for this long."""
-_LATE_S = 6.0
+_LATE_S = 10.0
 """How long a node that serves nothing is asked again. It may be late, or behind a circuit breaker that is open."""
 _TURN_PAUSES_S = (0, 0.15, 0.4)
 """Turns are repeated more slowly, since a rate limit or a conflict may have refused one."""

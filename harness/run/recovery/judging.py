@@ -64,6 +64,8 @@ class Terms(Struct, frozen=True, kw_only=True):
     topology: Topology
     history_shows_lag: bool
     """Whether the check of the history reports an update that the last read of a key lacks."""
+    last_write_wins: bool = False
+    """Whether the adapter promises that no write loses to an earlier write."""
     recent_s: float
     """A replica whose answers have changed this shortly before its last try may only be slow."""
     name_key: Callable[[Key], str]
@@ -81,7 +83,8 @@ def judge(answers: Answers, terms: Terms) -> list[Obligation]:
     failures: dict[object, Obligation] = {}
     for duty in list_failed(answers):
         failure = _describe_failure(duty, answers, terms)
-        failures.setdefault((failure.topic, failure.rule, failure.if_failed, failure.nodes), failure)
+        blamed = failure.nodes if failure.topic in (ONE_NODE, READS) else ()
+        failures.setdefault((failure.topic, failure.rule, failure.if_failed, blamed), failure)
     return [*failures.values(), *_list_met(answers)]
 
 
@@ -171,11 +174,11 @@ def _describe_lag(duty: Duty, nodes: Sequence[Node], answers: Answers, terms: Te
 
     problem = f"acknowledged data is missing: at {names}, {terms.name_key(key)} still lacks {last.missing.description}"
     is_everywhere = not any(answer.is_good for answer in own)
-    if not last.missing.is_certain and is_everywhere:
+    if not last.missing.is_certain and is_everywhere and not terms.last_write_wins:
         problem = f"{terms.name_key(key)} shows an older write instead of {last.missing.description}"
         return fail(problem=problem, advice="set `last_write_wins` to say whether that is allowed", if_failed="unknown")
     # Without a rule, the failure is left to the check of the history, which has a counterexample.
-    is_in_history = terms.history_shows_lag and (is_everywhere or duty.must_agree)
+    is_in_history = terms.history_shows_lag and (last.missing.is_certain if is_everywhere else duty.must_agree)
     return fail(problem=problem, rule="" if is_in_history else MISSING_DATA_RULE)
 
 

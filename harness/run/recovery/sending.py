@@ -80,10 +80,8 @@ class Sender:
             own = [event for event in events if event.index >= self._first_index]
             if workload.expect_last_updates(own).get(key, state) != state:
                 missing = Missing("its last update", is_certain=False)
-        last_write_wins = subject.cluster.system.last_write_wins
-        if missing is None or missing.is_certain or last_write_wins is None:
-            return missing
-        return missing._replace(is_certain=True) if last_write_wins else None
+        is_allowed = missing is not None and not missing.is_certain and subject.cluster.system.last_write_wins is False
+        return None if is_allowed else missing
 
     def _list_key_events(self, key: Key) -> list[Event]:
         recorder = self.subject.recorder

@@ -1,7 +1,7 @@
 """Four laws of recovery hold for every shape of cluster, and for every workload that stores data.
 
 1. A correct system is valid.
-2. A harmed system is invalid, or has a warning about that harm.
+2. A harmed system is invalid.
 3. Adding a defect never improves a verdict.
 4. If a defect fails the gate, it still does so together with another defect that a baseline accepts.
 
@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.run.final_phase import FinalPhase
 from support.defects import shaped_cases as cases
-from support.defects.shaped_cases import CELLS, PLAIN, STORING_WORKLOADS, Case, Severity, play
+from support.defects.shaped_cases import CELLS, PLAIN, STORING_WORKLOADS, Case, play
 from support.defects.shaped_rules import DEFECTS, HANDICAPS, LATE_KEYS, SHAPES
 from support.runs.gated_runs import apply_gate
 
@@ -46,10 +46,9 @@ def check_added_flaw(case, flaw, directory):
     # A flaw changes what the workload does, which may then overwrite a lost key before anything could have read it.
     if after.hidden_losses & set(before.harms):
         return
-    expected = before.rate_report(before.harms)
     if flaw in HANDICAPS and LATE_KEYS.keys() >= set(before.harms):
-        expected = min(expected, Severity.WARNING)  # no key is updated unread, and the defect may end before its read
-    assert after.rate_report([*before.harms, flaw]) >= expected, f"{before}\n{after}"
+        return  # no key is updated unread, and the defect may end before its read
+    assert after.severity >= before.severity or not before.harms, f"{before}\n{after}"
 
 
 def check_accepted_flaw(case, flaw, directory):

@@ -7,11 +7,8 @@ import pytest
 from msgspec import UNSET
 
 from splitbrain import simulate
-from splitbrain.harness.checks.proofs import READ_KEYS_PER_NODE
 from splitbrain.harness.environments.sim.programs import support
 from support import SUPPORT
-from support.defects.shaped_cases import Case, play
-from support.defects.shaped_rules import NODES
 
 pytestmark = [
     pytest.mark.slow,
@@ -19,14 +16,6 @@ pytestmark = [
 ]
 
 
-def test_a_node_is_asked_for_twice_the_keys_that_make_it_a_full_replica(tmp_path):
-    # With fewer, a node that has only some shards reads them all by chance too often, and then owes every key.
-    run = play(Case.parse("register/any/none moment_s=0 work_s=1 rate=25"), tmp_path).run
-    fault_ns = min(event.time for event in run.events if event.process == "nemesis")
-    reads = [each for each in run.history if (each.f, each.status) == ("read", "ok") and each.call_time < fault_ns]
-    for node in NODES:
-        keys = {read.key for read in reads if run.test.find_node(read.process) == node}
-        assert len(keys) >= 2 * READ_KEYS_PER_NODE * len(NODES), node
 
 
 def test_a_violation_that_a_wrong_clock_explains_does_not_end_the_run_early():

@@ -11,7 +11,6 @@ import pytest
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
 from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, NEW_KEY, OLD_KEY, ONE_NODE, READS, SIZE
 from splitbrain.harness.environments.sim.programs import support
-from splitbrain.harness.run.recovery.audit import LATE_UPDATES
 from support.defects.shaped_cases import Case, play
 from support.defects.shaped_rules import COMMON_ERROR, MAX_KEYS, NODES, VICTIM
 from support.plugins.sweeps import sweep

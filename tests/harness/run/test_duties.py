@@ -1,0 +1,81 @@
+"""When a duty is met, and what the judge makes of the answers."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
+from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, READS, STEADY, Evidence
+from splitbrain.harness.checks.topology import ALL, Row, Topology
+from splitbrain.harness.run.recovery.duties import Action, Answer, Duty, list_pending
+from splitbrain.harness.run.recovery.judging import Terms, judge, measure_uptime_s
+from splitbrain.harness.workloads.auditable import Missing
+
+NODES = ("n1", "n2")
+TERMS = Terms(
+    topology=Topology({"read": Row(ALL, NODES)}),
+    history_shows_lag=False,
+    recent_s=2,
+    name_key=str,
+    gather=lambda key, answers: Evidence(key=key),
+)
+
+
+def look(key=1, **fields):
+    return replace(Duty(EVERY_KEY, Action.LOOK, "read", (key,), NODES, NODES, asks_all=True), **fields)
+
+
+def answer(node, asked_s=0, **fields):
+    return Answer(node, 1, asked_s, **fields)
+
+
+ANSWERS = st.builds(
+    lambda node, fields: answer(node, **fields),
+    st.sampled_from(NODES),
+    st.sampled_from([{}, {"error": "no"}, {"missing": Missing("7")}]),
+)
+
+
+@given(st.lists(ANSWERS, max_size=6), st.sets(st.sampled_from(NODES)), st.booleans())
+def test_a_duty_is_met_only_by_complete_answers_of_all_that_owe_it(answers, owing, asks_all):
+    if not list_pending(look(owing=owing, asks_all=asks_all), answers):
+        assert owing <= {each.node for each in answers if each.is_good}
+        assert [each for each in answers if each.error is None][-1].is_good
+
+
+@given(st.lists(ANSWERS, max_size=6), st.sets(st.sampled_from(NODES)), st.booleans())
+def test_a_cluster_that_has_recovered_meets_any_duty(answers, owing, asks_all):
+    duty = look(owing=owing, asks_all=asks_all)
+    for _ in range(3):
+        answers += map(answer, list_pending(duty, answers))
+    assert not list_pending(duty, answers)
+
+
+def list_failures(answers):
+    return [each for each in judge(answers, TERMS) if each.outcome == FAILED]
+
+
+def test_only_a_last_try_can_fail_a_duty():
+    assert not list_failures({look(): [answer("n1"), answer("n2", error="no")]})
+
+
+def test_a_node_that_refuses_a_key_is_deaf_unless_it_serves_another():
+    refused = {look(): [answer("n1"), answer("n2", error="no", is_last_try=True)]}
+    [deaf] = list_failures(refused)
+    [partial] = list_failures({look(2): [answer("n1"), answer("n2")], **refused})
+    assert (deaf.rule, deaf.nodes, partial.topic, partial.nodes) == (DEAF_NODE_RULE, ("n2",), READS, ("n2",))
+
+
+@pytest.mark.parametrize(("changed_s", "outcome"), [(1, "invalid"), (9, "unknown")])
+def test_a_replica_that_has_just_made_progress_may_only_be_slow(changed_s, outcome):
+    lagging = [answer("n2", 0, content=1), answer("n2", changed_s, content=2), answer("n2", 10, content=2)]
+    lagging = [replace(each, missing=Missing("3"), is_last_try=each.asked_s == 10) for each in lagging]
+    [failure] = list_failures({look(): [answer("n1", content=3), *lagging]})
+    assert (failure.topic, failure.if_failed) == (CATCH_UP, outcome)
+
+
+@pytest.mark.parametrize(("refused_s", "uptime_s"), [(1.5, 3), (0.5, 1)])
+def test_only_a_long_refusal_is_an_outage(refused_s, uptime_s):
+    beats = [[answer("n1", 0)], [answer("n1", refused_s, error="no"), answer("n1", 2)], [answer("n1", 3)]]
+    assert measure_uptime_s({look(topic=STEADY): beat for beat in beats}) == uptime_s
