@@ -61,7 +61,7 @@ class WarningRow(Struct, frozen=True):
 
     name: str
     """The name by which a baseline accepts the warning. It is the warning's topic, or it names a part of a large topic,
-    as `audit: reads failed` does.
+    as `audit: reads not tried` does.
     """
     may_be_damage: bool
     """True if the system did something suspicious, which a correct system might do too. Otherwise the warning is a

@@ -208,7 +208,7 @@ def _derive_warning(obligation: Obligation) -> Findings:
     if not obligation.problem:
         return Findings()
     evidence = obligation.evidence
-    subject = f"{obligation.topic} {obligation.outcome} {obligation.variant}".strip()
+    subject = f"{obligation.topic} {obligation.outcome}"
     message = obligation.problem + describe_evidence(evidence)
     if evidence is None:
         return report_unconfirmed(subject, message, obligation.advice)

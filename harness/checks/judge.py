@@ -340,9 +340,11 @@ def _find_caveat(test: Test, events: Sequence[Event], onset_s: float) -> str | N
 
 
 def _is_cut_short(observations: RunObservations, recovery: Check) -> bool:
-    """Return whether the final operations lacked a healed cluster, through no fault of the system."""
-    failure = observations.failure or add_findings(observations.after_healing).main_failure
-    return recovery.verdict is Verdict.UNKNOWN and bool(failure)
+    """Return whether the final operations lacked a healed cluster, perhaps through no fault of the system."""
+    findings = add_findings(observations.after_healing)
+    may_catch_up = findings.lag is not None and not findings.lag.is_certain
+    failure = observations.failure or findings.main_failure
+    return may_catch_up or (recovery.verdict is Verdict.UNKNOWN and bool(failure))
 
 
 def _list_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]:

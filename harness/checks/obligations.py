@@ -95,7 +95,7 @@ class Obligation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     unserved: Sequence[Key] = ()
     """For the topic `every key`, the keys that no node served."""
     variant: str = ""
-    """What sets a warning apart from the other warnings of its topic. It goes into the name of the warning."""
+    """In a run of release 0.3.0, what sets a warning apart from the other warnings of its topic."""
     is_blocked: bool = False
     """True if another failure of the run kept the requirement from being tried or decided."""
 

@@ -36,5 +36,9 @@ class UniqueIds(ObjectWorkload, Auditable):
     async def run_probe(self, probe: Probe) -> None:
         await probe.perform(Template("generate"))
 
+    async def look(self, probe: Probe, earlier: object) -> None:
+        """Only a new identifier shows which ones the generator has forgotten."""
+        await self.run_probe(probe)
+
     def check(self, history: History, budget: Budget) -> Result:
         return check(history, models.unique_ids(), budget=budget)

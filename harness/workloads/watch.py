@@ -273,6 +273,18 @@ async def _probe_watch(probe: Probe, perform: Perform) -> None:
             raise NoSuccess(poll, "the stream delivered no event" if after is None else "the stream expired")
 
 
+async def _open_stream(key: Key, perform: Perform) -> None:
+    """Open a stream at the oldest revision that the node still has. Raises `NoSuccess`."""
+    after = 0
+    for _ in range(2):
+        poll = await _perform_on_any_client(perform, Template("watch", key, [RESTLESS, after]))
+        reply = parse_reply(poll)
+        if reply is None or reply.expired is None:
+            return
+        after = reply.expired
+    raise NoSuccess(poll, "the stream expired")
+
+
 def _parse_scan(state: object) -> ScanReply | None:
     try:
         return convert_reply(state, ScanReply)
@@ -380,7 +392,7 @@ class Watch(Auditable):
                 restless = Slot(thread, RESTLESS)
                 reads_whole_log = thread in range(pace.nodes)  # one thread for each node
                 cursors[restless] = Cursor(after=0 if reads_whole_log else streams.get(restless).after)
-            if pace.retires_keys or not cursors:  # the node that served the key's streams may no longer do so
+            if pace.retires_keys and "scan" not in self.calls:  # only streams can show each node's copy of the key
                 cursors |= {Slot(thread, RESTLESS): Cursor() for thread in pollers}
             generators.append(CatchUp(replace(streams, cursors=cursors), int(limit_s * 1e9)))
         # The phase must outlast `limit_s`, after which a stream that has stalled gets its final watch.
@@ -424,6 +436,14 @@ class Watch(Auditable):
             await perform(Template("put", probe.key, items[0]))
         values = {"put": items[0], "put-many": items, "delete": _NAMES[1]}
         await perform(Template(probe.kind, probe.key, values[probe.kind]))
+
+    async def look(self, probe: Probe, earlier: object) -> object:
+        """Also open a stream, which will be read up to the last write at a node that now serves it."""
+        state = await self.read_state(probe.key, probe.perform, earlier)
+        needs_stream = {"scan", "watch"}.issubset(self.calls) and not self._is_only_scanned(probe.key)
+        if needs_stream and earlier is None:
+            await _open_stream(probe.key, probe.perform)
+        return state
 
     async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
         scan = await _perform_on_any_client(perform, Template("scan", key))
@@ -534,5 +554,5 @@ class Feed(Watch):
 
     async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
         """Only see that the node serves the key. Streams have read each node's whole log as they caught up."""
-        await _perform_on_any_client(perform, Template("watch", key, [RESTLESS, 0]))
+        await _open_stream(key, perform)
         return None

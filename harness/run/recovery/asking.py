@@ -7,7 +7,7 @@ time is up, everything else stops and it is tried alone, so that the audit's own
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence, Set
 from itertools import count
 
 from msgspec import Struct
@@ -33,11 +33,12 @@ _MIN_PAUSE_S = 0.04
 _MAX_PAUSE_S = 2.0
 _MIN_WAIT_S = 0.002
 _POLL_S = 0.1
-_EXIT_POLL_S = 1.0
+_EXIT_POLL_S = 0.25
 _KEYS_PER_TRY = 8
 """How many of the keys of a choice one try asks for."""
 _HANGING_TIMEOUTS = 2
 """After this many timeouts in a row, a node gets one request at a time, and only requests that need it."""
+_TRIES_BEFORE_HANGING = 4
 _RECONNECT_PERIOD = 3
 
 _Chain = deque[Duty]
@@ -95,7 +96,8 @@ class Asker:
         self._spoiled: set[Key] = set()
         """The keys with a failed look. An update would destroy the evidence."""
         self._rotation = count()
-        self._exit_poll_s = self.progress_s + _EXIT_POLL_S
+        self._exit_poll_s = self.progress_s
+        self._is_polling = False
         self._has_ended = False
         self._patience = ONE_TRY
         self._fresh = deque[_Chain]()
@@ -150,7 +152,7 @@ class Asker:
         if self._would_destroy_evidence(duty):
             self._continue(chain)
             return
-        await self._try(duty)
+        await self._try(duty, duty.nodes)
         if not self._list_pending(duty):
             self._continue(chain)
         elif self._patience is ONE_TRY or self._describe_failure(duty) in self._hopeless:
@@ -171,9 +173,12 @@ class Asker:
             self._fresh.appendleft(chain)
 
     async def _poll_for_exits(self) -> None:
-        if self._clients.now_s() >= self._exit_poll_s:
-            self._exit_poll_s = self._clients.now_s() + _EXIT_POLL_S
+        """The poll may start a node that has exited. Requests wait meanwhile, since they could end it again."""
+        if self._clients.now_s() >= self._exit_poll_s and not self._is_polling:
+            self._is_polling = True
             self._has_ended |= await self._is_interrupted()
+            self._is_polling = False
+            self._exit_poll_s = self._clients.now_s() + _EXIT_POLL_S
 
     # -- the end of a duty's time
 
@@ -182,18 +187,28 @@ class Asker:
         duty = chain[0]
         last_tries_s = self._patience.last_tries_s
         if last_tries_s is not None and self._describe_failure(duty) not in self._hopeless:
-            end_s = self._clients.now_s() + last_tries_s
-            for number in count(1):
-                await self._try(duty, is_last_try=True)
-                if not self._list_pending(duty):
-                    self._continue(chain)
-                    return
-                # A slow try may only have met a stale connection, which the next try replaces.
-                if self._clients.now_s() >= end_s and (number > 1 or not last_tries_s):
-                    break
-                await self._subject.cluster.environment.sleep(_POLL_S)
+            # Nodes that hang come last, so that their timeouts give the others no more time.
+            prompt = {node for node in duty.nodes if not self._hangs(duty, node)}
+            await self._try_alone(duty, prompt, last_tries_s)
+            if not prompt.issuperset(self._list_pending(duty)):
+                refusing = prompt - list_servers(self.answers[duty])
+                await self._try_alone(duty, set(duty.nodes) - refusing, last_tries_s)
+            if not self._list_pending(duty):
+                self._continue(chain)
+                return
             self._hopeless.add(self._describe_failure(duty))
         await self._give_up(chain)
+
+    async def _try_alone(self, duty: Duty, nodes: Set[Node], limit_s: float) -> None:
+        end_s = self._clients.now_s() + limit_s
+        for number in count(1):
+            await self._try(duty, nodes, is_last_try=True)
+            # A slow try may only have met a stale connection, which the next try replaces.
+            is_over = self._clients.now_s() >= end_s and (number > 1 or not limit_s)
+            if is_over or nodes.isdisjoint(self._list_pending(duty)):
+                return
+            await self._subject.cluster.environment.sleep(_POLL_S)
+            await self._poll_for_exits()
 
     def _describe_failure(self, duty: Duty) -> object:
         answers = self.answers[duty]
@@ -225,13 +240,15 @@ class Asker:
     def _list_pending(self, duty: Duty) -> list[Node]:
         return list_pending(duty, self.answers[duty])
 
-    async def _try(self, duty: Duty, is_last_try: bool = False) -> None:
-        """Ask the pending nodes one after another, for as long as they are pending."""
+    async def _try(self, duty: Duty, nodes: Collection[Node], is_last_try: bool = False) -> None:
+        """Ask these nodes one after another, for as long as they are pending."""
         answers = self.answers[duty]
         for key in self._choose_keys(duty):
             for node in self._order_nodes(duty, key):
-                if node not in self._list_pending(duty):
+                if node not in nodes or node not in self._list_pending(duty):
                     continue
+                if answers and not is_last_try and self._patience.last_tries_s and self._find_overdue():
+                    return
                 if not self._is_spared(duty, node, is_last_try):
                     await self._send(duty, node, key, is_last_try)
                 elif all(answer.node != node for answer in answers):
@@ -266,9 +283,20 @@ class Asker:
             return False
         answers = self.answers[duty]
         is_owed = node in duty.owing and not self._spares_hanging_nodes
-        is_needed = is_owed or not any(answer.is_good for answer in answers)
+        if not is_owed and any(answer.is_good for answer in answers):
+            return True
+        if is_last_try:
+            return False
         is_in_use = not self._busy.isdisjoint(self._threads[node])
-        return not is_needed or (not is_last_try and (is_in_use or self._describe_failure(duty) in self._hopeless))
+        if is_in_use or self._describe_failure(duty) in self._hopeless or self._are_last_tries_due(duty):
+            return True
+        # A timeout leaves the key in doubt, so another node gets a few tries first.
+        others = Counter(answer.node for answer in answers if not self._hangs(duty, answer.node))
+        return not is_owed and bool(others) and max(others.values()) < _TRIES_BEFORE_HANGING
+
+    def _are_last_tries_due(self, duty: Duty) -> bool:
+        is_overdue = bool(self.answers[duty]) and self._clients.now_s() >= self._find_limit_s(duty)
+        return self._patience.last_tries_s is not None and (is_overdue or self._find_overdue() is not None)
 
     async def _send(self, duty: Duty, node: Node, key: Key, is_last_try: bool) -> None:
         clients = self._clients
@@ -292,8 +320,9 @@ class Asker:
 
     async def _take_thread(self, node: Node) -> int:
         began_s = self._clients.now_s()
-        while (thread := next((each for each in self._threads[node] if each not in self._busy), None)) is None:
+        while self._is_polling or self._busy.issuperset(self._threads[node]):
             await self._clients.back_off(began_s)
+        thread = next(each for each in self._threads[node] if each not in self._busy)
         self._busy.add(thread)
         return thread
 

@@ -81,11 +81,26 @@ def list_failed(answers: Answers) -> list[Duty]:
 def judge(answers: Answers, terms: Terms) -> list[Obligation]:
     """Return one obligation for each kind of failure, and then what was met."""
     failures: dict[object, Obligation] = {}
-    for duty in list_failed(answers):
+    failed = list_failed(answers)
+    behind = (list_behind(duty, answers[duty]) for duty in failed)
+    catching_up = {node for nodes in behind if _is_catching_up(nodes, answers, terms) for node in nodes}
+    for duty in failed:
         failure = _describe_failure(duty, answers, terms)
         blamed = failure.nodes if failure.topic in (ONE_NODE, READS) else ()
-        failures.setdefault((failure.topic, failure.rule, failure.if_failed, blamed), failure)
-    return [*failures.values(), *_list_met(answers)]
+        if not blamed or not catching_up.issuperset(blamed):  # a probe may wait for its own update
+            failures.setdefault((failure.topic, failure.rule, failure.if_failed, blamed), failure)
+    return [*failures.values(), *_find_silent_replicas(answers, terms), *_list_met(answers)]
+
+
+def _find_silent_replicas(answers: Answers, terms: Terms) -> Iterator[Obligation]:
+    """Without a row, nothing tells whether a node that has stopped before its final reads had to serve them."""
+    final = [duty for duty, own in answers.items() if duty.action is Action.FINAL_READ and own]
+    if not final or final[0].kind in terms.topology.rows:
+        return
+    readers = set[Node]().union(*(list_servers(own) for duty, own in answers.items() if duty.action is Action.LOOK))
+    if silent := sorted(readers.difference(*(list_servers(answers[duty]) for duty in final))):
+        problem = f"{', '.join(silent)} answered no final read, and is not known to agree with the other replicas"
+        yield Obligation(topic=READS, outcome=FAILED, if_failed="unknown", problem=problem, advice="declare `serves`")
 
 
 def _describe_failure(duty: Duty, answers: Answers, terms: Terms) -> Obligation:
@@ -162,11 +177,11 @@ def _name_request(duty: Duty, kind: str, terms: Terms) -> str:
 def _describe_lag(duty: Duty, nodes: Sequence[Node], answers: Answers, terms: Terms) -> Obligation:
     own = answers[duty]
     key = duty.keys[0]
-    names = ", ".join(nodes)
+    names = ", ".join(sorted(nodes))
     last = next(answer for answer in reversed(own) if answer.node in nodes)
     evidence = replace(terms.gather(key, ()), node=nodes[0])
     fail = partial(Obligation, topic=CATCH_UP, outcome=FAILED, nodes=(*nodes,), evidence=evidence)
-    if _is_catching_up(nodes, answers, last.asked_s - terms.recent_s):
+    if _is_catching_up(nodes, answers, terms):
         problem = f"{names} was still catching up at the recovery timeout"
         return fail(problem=problem, advice="raise `recovery_timeout_s` or --recovery-timeout", if_failed="unknown")
     if last.missing is None:
@@ -182,7 +197,9 @@ def _describe_lag(duty: Duty, nodes: Sequence[Node], answers: Answers, terms: Te
     return fail(problem=problem, rule="" if is_in_history else MISSING_DATA_RULE)
 
 
-def _is_catching_up(nodes: Sequence[Node], answers: Answers, since_s: float) -> bool:
+def _is_catching_up(nodes: Sequence[Node], answers: Answers, terms: Terms) -> bool:
+    # After the first failure, lagging keys are no longer watched, so progress would not show.
+    since_s = min(answers[failed][-1].asked_s for failed in list_failed(answers)) - terms.recent_s
     for duty, own in answers.items():
         for node in nodes if duty.action is Action.LOOK else ():
             shown = [answer for answer in own if answer.node == node and answer.error is None]
@@ -224,15 +241,20 @@ def measure_uptime_s(answers: Answers) -> float:
 def _shows_outage(answers: Sequence[Answer]) -> bool:
     """Return whether the node that served in the end, or else every node, had been refusing for long."""
     last = answers[-1]
-    first = next(answer for answer in answers if answer.node == last.node)
-    return last.error is not None or last.asked_s - first.asked_s >= _OUTAGE_S
+    *refusals, _ = (answer for answer in answers if answer.node == last.node)
+    # A single error may come from a stale connection.
+    return last.error is not None or (len(refusals) > 1 and last.asked_s - refusals[0].asked_s >= _OUTAGE_S)
+
+
+def list_outages(answers: Answers) -> list[Sequence[Answer]]:
+    return [own for duty, own in answers.items() if duty.topic == STEADY and own and _shows_outage(own)]
 
 
 def judge_uptime(answers: Answers, terms: Terms) -> Obligation:
     """Return whether the cluster has stayed up in the end."""
     if measure_uptime_s(answers) >= STEADY_S:
         return Obligation(topic=STEADY, outcome=MET)
-    outages = [own for duty, own in answers.items() if duty.topic == STEADY and own and _shows_outage(own)]
+    outages = list_outages(answers)
     refusals = [answer for own in outages for answer in own if answer.error not in (None, NOT_ASKED)]
     problem = f"it does not stay up: it had {len(outages)} outages, and never served for {STEADY_S:g} s between them"
     evidence = terms.gather(None, refusals)

@@ -14,7 +14,6 @@ from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.obligations import (
     ANY_NODE,
     EVERY_KEY,
-    NEW_KEY,
     OLD_KEY,
     ONE_NODE,
     SEVERAL_KEYS,
@@ -79,30 +78,29 @@ class Planner(Struct, frozen=True, kw_only=True):
             return replace(duty, owing=self._draw(kind, owing))
         return replace(duty, asks_all=True, must_agree=self.must_agree)
 
-    def update(self, topic: str, key: Key, kind: str = "") -> Duty:
+    def update(self, topic: str, key: Key, kind: str = "", is_new: bool = False) -> Duty:
         kind = kind or self.update_kinds[0]
-        owing = self.list_owing(kind, key, is_new=topic == NEW_KEY)
+        owing = self.list_owing(kind, key, is_new)
         return Duty(topic, Action.UPDATE, kind, (key,), self.nodes, self._draw(kind, owing))
 
     # -- the lists
 
-    def list_old_keys(self, keys: Sequence[Key]) -> list[Duty]:
-        """Look at each key, and then update it. The kinds take turns, and every other deleted key is created again."""
+    def list_old_keys(self, keys: Sequence[Key], sizes: Sequence[LargeUpdate] = ()) -> list[Duty]:
+        """Look at each key, and then update it. The kinds take turns, and every other deleted key is created again.
+
+        A large update is repeated on its own key, since a limit may depend on the key.
+        """
         duties: list[Duty] = []
+        updated: set[Key] = set()
+        for size, key in sizes:
+            duties += self.look(key, follows_update=key in updated), replace(self.update(SIZE, key), size=size)
+            updated.add(key)
         is_recreated = cycle([True, False])
         for key, kind in zip(keys, cycle(self.update_kinds)):
-            duties += self.look(key), self.update(OLD_KEY, key, kind)
+            duties += self.look(key, follows_update=key in updated), self.update(OLD_KEY, key, kind)
             if kind == self.workload.key_delete_kind and next(is_recreated):
-                duties += self.look(key, follows_update=True, is_new=True), self.update(NEW_KEY, key)
-        return duties
-
-    def list_sizes(self, updates: Sequence[LargeUpdate]) -> list[Duty]:
-        """Repeat each update on its own key, since a limit may depend on the key."""
-        duties: list[Duty] = []
-        for large in updates:
-            look = self.look(large.key, follows_update=True)
-            duties += look, replace(self.update(SIZE, large.key), size=large.size)
-        return duties
+                duties += self.look(key, follows_update=True, is_new=True), self.update(OLD_KEY, key, is_new=True)
+        return sorted(duties, key=lambda duty: duty.keys[0] in updated)  # one key may have many sizes
 
     def list_groups(self) -> list[Duty]:
         """Repeat the requests with several keys. They share the key None, so that they do not conflict."""

@@ -148,7 +148,7 @@ def draw_pairs_of_defects(draw):
     case = replace(draw(draw_cases(flaw_counts=[0])), preload=draw(st.sampled_from([0, 0, 100])))
     defects = [name for name in cases.list_addable_flaws(case) if name not in HANDICAPS]
     accepted, other = draw(st.permutations(defects))[:2]
-    is_preload_possible = case.workload != "bank" and not {"quota", "declared-quota"} & set(case.shapes)
+    is_preload_possible = case.workload != "bank" and "declared-quota" not in case.shapes
     return replace(case, flaws=(accepted,), preload=case.preload if is_preload_possible else 0), other
 
 

@@ -59,14 +59,6 @@ def test_a_new_bug_is_found_behind_a_known_bug(run_store, known, new, options):
     assert apply_gate(run_store(known, new, **options), accepted).verdict is Verdict.INVALID
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("new", "passes"), [("none", True), ("n2-refuses-even-keys", False)])
-def test_keys_that_a_node_never_served_do_not_hide_keys_that_it_no_longer_serves(run_store, new, passes):
-    accepted, run = run_store("n2-lacks-shard"), run_store("n2-lacks-shard", new)
-    assert (accepted.verdict, run.verdict) == (Verdict.VALID, Verdict.VALID)
-    assert apply_gate(run, accepted, fail_on_warnings="damage").passed is passes
-
-
 @pytest.mark.parametrize("known", ["n2-read-only", slow("garbage-read")])
 def test_a_known_bug_that_leaves_nothing_untried_passes_the_gate(run_store, known):
     run = run_store(known, closing_faults="restart")

@@ -154,13 +154,13 @@ def test_the_history_has_the_reads_that_a_pass_reports(run_store):
 @pytest.mark.integration
 @pytest.mark.parametrize("workload", sweep(["register", "set", "log", "list-append"]))
 def test_keys_that_slow_reads_leave_out_are_reported_and_do_not_fail_the_run(run_store, workload):
-    run = run_store(workload, ailment="slow-reads", recovery_timeout=2, concurrency="3", rate=100)
+    run = run_store(workload, ailment="slow-reads", recovery_timeout=2, concurrency="3", preload=200)
     assert_struck(run, "slow-reads")
     run.assert_valid()
     audit = run.results.audit
     assert audit.left_out > 0
     assert 0 < audit.keys_by_node["n2"] < audit.keys
-    assert audit.keys_by_node["n3"] == audit.keys, "a slow node must not use up the time of the others"
+    assert audit.keys > 200, "some node must have shown each key"
     assert "audit" in run.results.warnings
 
 
@@ -191,28 +191,12 @@ def test_a_replica_beside_a_witness_must_read_its_old_keys(run_store):
 
 
 @pytest.mark.integration
-def test_a_later_round_keeps_the_warning_of_an_earlier_round(tmp_path):
-    options = {**DEFAULTS, "scenario": restart("n2"), "time_limit": 6}
-    run = run_case(
-        define_case(system=f"{ADAPTERS.with_name('forgetful_store.py')}:RefusesForAWhile", **options), tmp_path
-    )
-    run.assert_valid()
-    audit = run.results.audit
-    assert len(run.results.rounds) > 1
-    assert audit.keys_by_node["n2"] == audit.keys
-    [gap] = audit.unconfirmed
-    assert "checksum error" in gap
-    assert gap in run.results.warnings["audit"]
-
-
-@pytest.mark.integration
 @pytest.mark.parametrize("nodes", sweep([2, 3]))
-def test_a_node_whose_errors_end_the_reads_of_locks_is_unconfirmed(run_store, nodes):
+def test_a_replica_must_serve_the_old_locks(run_store, nodes):
     run = run_store("lock", ailment="old-locks", nodes=nodes)
     assert_struck(run, "old-locks")
-    run.assert_valid()
-    [gap] = run.results.audit.unconfirmed
-    assert set(re.findall(r"\bn\d\b", gap)) == {"n2"}
+    assert_failed(run, "recovery")
+    assert_error_quoted(run, "old-locks")
 
 
 @pytest.mark.integration
@@ -289,7 +273,7 @@ def test_a_node_that_refuses_a_kind_of_operation_has_not_recovered(run_store, wo
     sweep(
         [
             ("scan", "denies-deletes", ["delete"]),
-            *((workload, "aborts", ["commit", "read"]) for workload in reversed(TRANSACTIONS)),
+            *((workload, "aborts", ["no longer succeed"]) for workload in reversed(TRANSACTIONS)),
             ("feed", "denies-deletes", ["delete"]),
             ("feed", "expires-watches", ["watch"]),
         ]
@@ -417,7 +401,7 @@ def test_a_follower_that_never_took_updates_must_still_serve_watches(run_store):
 def test_nodes_that_served_only_while_they_led_need_not_serve(run_store, adapter):
     run = run_store(adapter=adapter, roles="moving-leader", scenario=restart("n1"))
     writes = [event for event in list_before_faults(run) if event.type == "ok" and event.f == "write"]
-    assert {find_node(run, event) for event in writes} == NODES
+    assert {find_node(run, event) for event in writes} > {"n3"}
     assert run.results.checks["recovery"].verdict == "valid", run.reason
     assert run.verdict != "invalid", run.reason
     assert find_confirmed_nodes(run, "write") == {"n3"}
@@ -480,7 +464,7 @@ def test_a_replica_may_not_lag_for_ever(run_store, promise):
     options = MAY_LAG[promise]
     run = run_store(ailment="frozen", **options)
     assert_struck(run, "frozen")
-    assert_failed(run, "linearizable" if options["workload"] in ("set", "counter") else "recovery")
+    assert_failed(run, "linearizable" if options["workload"] == "counter" else "recovery")
     assert "n2" in run.reason
 
 

@@ -16,8 +16,6 @@ pytestmark = [
 ]
 
 
-
-
 def test_a_violation_that_a_wrong_clock_explains_does_not_end_the_run_early():
     system = f"{SUPPORT / 'toys' / 'lease_store.py'}:WallClock"
     options = {"seed": 1, "nodes": 1, "rate": 100, "interval": 1, "time_limit": 6}

@@ -77,9 +77,9 @@ def test_the_last_phase_finds_what_the_only_round_was_too_early_for():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("options", [{}, {"scenario": None, "nemesis": "none"}], ids=["a kill", "no faults"])
-def test_a_replica_without_final_reads_is_not_known_to_agree(options):
-    assert run_store("FallsSilent", **options).results.checks["recovery"].verdict == "unknown"
+@pytest.mark.parametrize(("options", "verdict"), [({}, "invalid"), ({"scenario": None, "nemesis": "none"}, "unknown")])
+def test_a_replica_without_final_reads_is_not_known_to_agree(options, verdict):
+    assert run_store("FallsSilent", **options).results.checks["recovery"].verdict == verdict
 
 
 @pytest.mark.slow

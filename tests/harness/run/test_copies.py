@@ -158,13 +158,10 @@ def test_a_leader_may_lag_briefly_if_the_workload_allows_that(run_store):
 
 
 @pytest.mark.slow
-def test_a_key_that_only_one_leader_refuses_causes_a_warning(run_store, obligations):
+def test_a_key_that_only_one_leader_refuses_is_invalid(run_store):
     run = run_store(defect="refuses-key", victim="n2", nemesis="explore:power,-restart")
-    run.assert_valid()
-    (failed,) = (each for each in obligations if each.outcome == FAILED)
-    assert failed.evidence.node == "n2"
-    assert "refuses-key" in failed.evidence.error
-    assert failed.problem in run.results.warnings["audit"]
+    assert run.results.checks["recovery"].verdict == "invalid", run.reason
+    assert "refuses-key" in run.reason
 
 
 # -- keys that recover too late, while the audit is busy with other keys
@@ -191,11 +188,10 @@ def test_slow_reads_give_the_closing_restart_no_more_time(run_store):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("victim", ["n2", "all"])
-@pytest.mark.parametrize(("pace", "verdict"), [("fast", "invalid"), ("slow", "unknown")])
-def test_slow_reads_do_not_let_a_replica_pass_that_catches_up_too_late(run_store, victim, pace, verdict):
-    # By the end of the slow reads, the history shows that nothing was lost.
+@pytest.mark.parametrize("pace", ["fast", "slow"])
+def test_slow_reads_do_not_let_a_replica_pass_that_catches_up_too_late(run_store, victim, pace):
     run = run_store(workload="set", defect="late-data", victim=victim, pace=pace, **MANY_KEYS, **ONE_RESTART)
-    assert run.verdict == verdict, run.reason
+    assert run.verdict == "invalid", run.reason
     assert CATCH_UP in {each.topic for each in run.results.audit.obligations if each.outcome == FAILED}
 
 

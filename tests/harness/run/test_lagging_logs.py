@@ -12,6 +12,7 @@ from splitbrain.harness.stored_runs.artefact import first_signature
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.workloads.auditable import Auditable
 from support import SUPPORT
 from support.plugins.sweeps import sweep
 
@@ -40,7 +41,7 @@ def run_store(tmp_path_factory):
 
 
 def list_catch_up_updates(run):
-    """Return the writes between the heal and the first read, with which the audit or the final reads begin."""
+    """Return the writes between the heal and the first read. A healthy cluster's audit begins with its new keys."""
     healed_ns = max(event.time for event in run.events if event.process == "nemesis")
     invocations = (event for event in run.events if event.time > healed_ns and event.type == "invoke")
     return list(takewhile(lambda event: event.f == "write", invocations))
@@ -63,7 +64,7 @@ def test_the_updates_suit_every_workload(run_store, workload):
 def test_a_follower_that_catches_up_by_itself_gets_no_update(run_store, shape):
     run = run_store(shape)
     run.assert_valid()
-    assert not list_catch_up_updates(run)
+    assert len(list_catch_up_updates(run)) == Auditable.new_key_count
 
 
 @pytest.mark.slow

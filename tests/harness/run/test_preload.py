@@ -78,7 +78,9 @@ def test_keys_that_a_look_changes_may_be_sampled_again(workload):
 def test_a_correct_store_passes(workload):
     run = run_store("Store", workload, time_limit=4)
     run.assert_valid()
-    assert min(run.results.audit.keys_by_node.values()) > KEY_COUNT
+    counts = run.results.audit.keys_by_node.values()
+    # A look at a lock takes it, so each look goes to one node.
+    assert (sum(counts) if workload == "lock" else min(counts)) > KEY_COUNT
 
 
 @needs_programs
@@ -86,7 +88,8 @@ def test_a_correct_store_passes(workload):
 @pytest.mark.parametrize("workload", sweep(WORKLOADS))
 def test_the_loss_of_one_key_is_found(workload):
     run = run_store("LosesKey", workload)
-    assert run.results.checks["linearizable"].verdict == "invalid", run.reason
+    check = "recovery" if workload == "log" else "linearizable"  # a poll may lag
+    assert run.results.checks[check].verdict == "invalid", run.reason
 
 
 @needs_programs

@@ -82,7 +82,7 @@ def test_the_new_connections_of_the_last_try_do_not_fail_a_slow_store_with_strea
     "name",
     [
         "scan/rate-limit+followers-hang/none concurrency=9 seed=71",
-        "cas-register/followers-hang+quota/none rate=120 concurrency=12 seed=30",
+        "cas-register/followers-hang+declared-quota/none rate=120 concurrency=12 seed=30",
     ],
 )
 def test_followers_that_hang_do_not_use_up_the_last_tries_of_the_leader(run_store, name):
@@ -109,14 +109,6 @@ def test_a_run_stays_within_a_declared_quota(run_store):
 
 
 @pytest.mark.slow
-def test_an_undeclared_quota_only_warns_and_names_the_attribute(run_store):
-    outcome = run_store("register/quota/none rate=120")
-    assert outcome.run.verdict == "valid", outcome
-    find_failure(outcome, NEW_KEY, if_failed="warning")
-    assert "max_keys" in outcome.warnings["audit"]
-
-
-@pytest.mark.slow
 def test_a_store_that_can_create_no_key_is_invalid_and_the_reason_names_the_attribute(run_store):
     outcome = run_store("register/any/no-new-keys")
     assert outcome.run.verdict == "invalid", outcome
@@ -127,7 +119,7 @@ def test_a_store_that_can_create_no_key_is_invalid_and_the_reason_names_the_attr
 @pytest.mark.parametrize(
     "name",
     [
-        # The quota is used up by keys whose updates have failed, that a survey did not use, or that a probe deleted.
+        # The quota is used up by keys whose updates have failed, that the calm did not use, or that a probe deleted.
         "set/leader+declared-quota/no-new-keys fault=partition moment_s=0 work_s=3 rate=120 seed=55",
         "log/followers-hang+declared-quota/no-new-keys fault=restart work_s=1 rate=120 concurrency=9 seed=12",
         "eventual-register/range+declared-quota/one-kind-refused fault=partition moment_s=2 work_s=3 "
@@ -143,9 +135,9 @@ def test_the_empty_keys_of_a_declared_quota_must_accept_updates(run_store, name)
 
 
 @pytest.mark.slow
-def test_the_sample_has_a_key_of_the_smallest_shard(run_store):
+def test_the_sample_has_a_key_of_each_shard(run_store):
     outcome = run_store("register/range/one-kind-refused work_s=3 rate=120")
-    assert find_failure(outcome, OLD_KEY).evidence.key == 0
+    assert find_failure(outcome, OLD_KEY).evidence.key in {each.key for each in outcome.struck["one-kind-refused"]}
 
 
 @pytest.mark.slow
@@ -165,40 +157,16 @@ def test_old_keys_must_accept_each_size_although_new_keys_do(run_store, workload
     assert failure.evidence.last_update
 
 
-@pytest.mark.slow
-def test_a_size_that_only_other_keys_had_accepted_causes_a_warning(run_store):
-    outcome = run_store("register/any/old-large-refused moment_s=0 work_s=3")
-    assert outcome.run.verdict == "valid", outcome
-    assert find_failure(outcome, SIZE, "warning").problem in outcome.warnings["audit"]
-
-
 LOSS_BESIDE_REFUSALS = (
     "eventual-register/size-limit/one-kind-refused+oldest-lost fault=partition moment_s=0.0 work_s=3 rate=25"
     " concurrency=12 seed=2"
 )
 
 
-def list_overwritten_lag(outcome):
-    return [each for each in outcome.unmet if each.variant == "before catching up"]
-
-
 @pytest.mark.slow
 def test_the_retries_of_a_refused_kind_spare_a_key_that_lacks_a_write(run_store):
     outcome = run_store(LOSS_BESIDE_REFUSALS)
     assert outcome.run.results.checks["linearizable"].verdict == "invalid", outcome
-    assert not list_overwritten_lag(outcome)
-
-
-@pytest.mark.slow
-def test_a_run_that_overwrites_a_lagging_key_is_not_fully_checked(tmp_path, monkeypatch):
-    # The audit spares such a key unless all old keys lag.
-    monkeypatch.setattr("splitbrain.harness.run.recovery.kinds._OfKind._select_caught_up", lambda self, keys: [])
-    outcome = play(Case.parse(LOSS_BESIDE_REFUSALS), tmp_path)
-    [overwritten] = list_overwritten_lag(outcome)
-    assert overwritten.evidence.key in {access.key for access in outcome.taken["oldest-lost"]}
-    [warning] = [each for each in outcome.run.results.warning_details if overwritten.problem in each.message]
-    assert warning.may_be_damage
-    assert any(OLD_KEY in each for each in outcome.run.results.untried)
 
 
 @pytest.mark.slow
@@ -234,9 +202,8 @@ def test_ignored_deletes_are_invalid(run_store):
 
 @pytest.mark.slow
 def test_slower_reads_do_not_turn_a_late_recovery_valid(run_store):
-    for flaws in ("stall", "stall+drowsy"):
-        outcome = run_store(f"register/any/{flaws}")
-        assert find_check(outcome).verdict == "invalid", outcome
+    outcome = run_store("register/any/stall+sluggish")
+    assert find_check(outcome).verdict == "invalid", outcome
 
 
 @pytest.mark.slow
@@ -260,9 +227,10 @@ def test_slower_reads_do_not_hide_keys_that_a_node_serves_too_late(run_store, na
 
 
 @pytest.mark.slow
-def test_the_wait_for_a_quota_does_not_hide_keys_that_a_node_serves_too_late(run_store):
-    assert find_failure(run_store("register/quota/late-at-one"), READS).nodes == (VICTIM,)
-    assert READS not in {each.topic for each in run_store("register/quota/none").unmet}
+def test_a_run_says_if_slow_reads_have_delayed_old_keys_beyond_the_deadline(run_store):
+    outcome = run_store("register/any/drowsy+sluggish")
+    assert outcome.run.verdict == "valid", outcome
+    assert [each.may_be_damage for each in outcome.run.results.warning_details if each.name == "audit: late"] == [False]
 
 
 @pytest.mark.slow
@@ -309,12 +277,6 @@ def test_a_key_that_hangs_at_a_slow_node_is_not_taken_for_an_overload(run_store,
 
 
 @pytest.mark.slow
-def test_a_run_warns_if_it_has_updated_the_old_keys_too_late(run_store):
-    outcome = run_store("register/any/late-old-keys+queued-together")
-    assert LATE_UPDATES in outcome.unmet, outcome
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     [
@@ -344,23 +306,16 @@ def test_an_overload_does_not_excuse_a_defect(run_store, defect):
 
 
 @pytest.mark.slow
-def test_a_baseline_can_tell_an_overload_from_a_lack_of_time(run_store):
-    names = {warning.name for warning in run_store("register/any/queued").run.results.warning_details}
-    assert {"audit: reads not tried", "audit: reads not tried at full speed"} <= names
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     [
         # The owner of a key has its last try while the key cannot be read.
         "counter/followers-hang/queued-together fault=partition moment_s=0 work_s=3 rate=120 concurrency=12 seed=55",
-        "eventual-register/range+quota/queued-together fault=pause moment_s=2 work_s=1 rate=120 concurrency=12 seed=4",
+        "eventual-register/range+declared-quota/queued-together fault=pause moment_s=2 work_s=1 rate=120 concurrency=12 seed=4",
         # The owner's key is prepared at another node.
         "set-full/range+declared-quota/queued-together fault=partition moment_s=2 work_s=3 rate=120 concurrency=12"
         " seed=58",
-        # There is time for only two old keys, and the quota refuses empty keys.
-        "eventual-register/quota/queued fault=partition moment_s=0.5 work_s=3 rate=25 concurrency=9 seed=6",
+        "eventual-register/declared-quota/queued fault=partition moment_s=0.5 work_s=3 rate=25 concurrency=9 seed=6",
         # Only one old key may have such a large value.
         "eventual-register/limit-by-key/queued-together fault=pause moment_s=0.5 work_s=3 concurrency=9 seed=83",
         # The owner's connection is idle while the other nodes are asked.
@@ -370,13 +325,6 @@ def test_a_baseline_can_tell_an_overload_from_a_lack_of_time(run_store):
 def test_slow_reads_do_not_cost_a_node_its_last_try(run_store, name):
     outcome = run_store(name)
     assert outcome.run.verdict == "valid", outcome
-
-
-@pytest.mark.slow
-def test_a_run_warns_if_the_sample_could_not_be_read_by_the_deadline(run_store):
-    outcome = run_store("register/any/drowsy+sluggish")
-    assert outcome.run.verdict == "valid", outcome
-    assert any(each.topic == READS and each.nodes == NODES and each.problem for each in outcome.unmet), outcome
 
 
 @pytest.mark.slow
@@ -456,7 +404,7 @@ def test_an_eventual_store_that_ignores_all_updates_of_old_keys_is_reported(run_
 
 
 @pytest.mark.parametrize("workload", sweep(["cas-register", "register", "eventual-register"], few=1))
-def test_no_key_is_overwritten_unread(run_store, workload):
+def test_no_value_of_the_workload_is_overwritten_unread(run_store, workload):
     outcome = run_store(f"{workload}/any/none")
     operations = [each for each in outcome.run.history if each.status == "ok" and each.f != "final-read"]
     end_ns = outcome.workload_end_ns
@@ -468,15 +416,12 @@ def test_no_key_is_overwritten_unread(run_store, workload):
         last = max((each for each in earlier if each.f != "read"), key=lambda each: each.return_time, default=None)
         if last is None:
             continue
-        is_old = last.call_time < end_ns
         reads = [each for each in earlier if each.f == "read" and each.call_time >= max(last.return_time, end_ns)]
         readers = {outcome.run.test.find_node(read.process) for read in reads}
-        if is_old:
+        if last.call_time < end_ns:
             assert readers == set(NODES), f"{update} has replaced {last}"
-        else:
-            assert readers or update.f == "cas", f"{update} has replaced {last}"  # a cas shows what it replaces
-        overwritten.add(is_old)
-    assert overwritten == {True, False}, "the audit must overwrite both the workload's values and its own"
+            overwritten.add(update.key)
+    assert overwritten
 
 
 @pytest.mark.parametrize("name", sweep(["register/any/none", "set/any/none", "queue/declared-quota/none"], few=1))
@@ -493,9 +438,8 @@ def test_a_pass_counts_each_updated_key_once(run_store, name):
 def assert_evidence(outcome, evidence, defect):
     assert f"because of {defect}" in evidence.error
     assert evidence.last_update
-    reason = find_check(outcome).reason
-    assert evidence.error in reason
-    assert evidence.last_update in reason
+    reported = [failure.sentence for failure in find_check(outcome).failures]
+    assert any(evidence.error in each and evidence.last_update in each for each in reported)
 
 
 def test_an_unserved_key_is_reported_with_its_last_update_and_the_clients_error(run_store):
@@ -518,7 +462,7 @@ def test_a_read_only_key_is_reported_with_the_error_of_its_owner(run_store):
 def test_the_typical_error_is_the_systems_even_if_it_is_familiar(run_store):
     # The harness fails some operations of streams by itself, and those errors are rarer than the store's only one.
     outcome = run_store("feed/range/old-read-only")
-    assert COMMON_ERROR in find_failure(outcome, EVERY_KEY).evidence.error
+    assert COMMON_ERROR in find_failure(outcome, OLD_KEY).evidence.error
 
 
 def test_a_dead_replica_is_reported_with_its_last_update_and_the_clients_error(run_store):

@@ -143,19 +143,6 @@ class FallsSilent(Eventual):
         return send(method, *arguments)
 
 
-class RefusesForAWhile(Store):
-    """n2 cannot read half of the keys for some seconds. That is only suspicious, since n3 never reads any key."""
-
-    began_s = None
-
-    def handle(self, node, send, method, key, *arguments):
-        self.began_s = self.began_s or time.monotonic()
-        is_damaged = node == "n2" and key % 2 and 2 < time.monotonic() - self.began_s < 5
-        if node == "n3" or (is_damaged and method == "read"):
-            raise ailing_server.RefusedError("checksum error")
-        return send(method, key, *arguments)
-
-
 class ClosesIdleConnections(Eventual):
     """Correct, but the first call on a connection fails after a pause, as it does with most servers."""
 

@@ -24,7 +24,6 @@ KNOWN_BUGS = [
     "n2-stays-down",
     "garbage-read",
     "unreadable-key",
-    "n2-lacks-shard",  # from the start, so that it is only a warning
 ]
 NEW_BUGS = [
     "none",
@@ -33,7 +32,6 @@ NEW_BUGS = [
     "old-keys-read-only",
     "ignores-old-deletes",
     "n3-refuses-erase",
-    "n2-refuses-even-keys",
 ]
 
 
@@ -53,8 +51,6 @@ class Store:
     def call(self, via, f, key, *value):
         with self._lock:
             has_bugs = f != "start" and self._starts["n2"] > 1
-            if "n2-lacks-shard" in self._bugs and (via, f) == ("n2", "read") and key % 5 == 0:
-                raise RefusedError("not my shard")
             if has_bugs and self._refuses(via, f, key):
                 raise RefusedError("unavailable")
             if f == "read":
@@ -85,7 +81,6 @@ class Store:
             "unreadable-key": f == "read" and key in self._old_keys[-1:],
             "old-keys-read-only": f != "read" and key in self._old_keys,
             "n3-refuses-erase": via == "n3" and f == "erase",
-            "n2-refuses-even-keys": via == "n2" and f == "read" and key % 2 == 0,
         }
         return any(refusals.get(bug) for bug in self._bugs)
 

@@ -287,8 +287,8 @@ LATE_KEYS = {
     "hangs-at-one": Defect(HANG, _aim_at_some_early_reads_of_the_victim),
     "late-old-keys": Defect(REFUSE, _aim_at_early_updates_of_some_old_keys),
 }
-"""Some old keys recover too late. With a handicap, no audit can ask for every key before the defect is over, so a
-warning has to do.
+"""Some old keys recover too late. With a handicap, no audit can ask for every key before the defect is over, so the
+run may be valid.
 """
 
 GENERATED = (*DEFECTS, *HANDICAPS, *LATE_KEYS)

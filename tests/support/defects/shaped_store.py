@@ -42,6 +42,7 @@ class Store(System):
     definite = (RefusedError,)
     max_value_bytes = 4096
     convergence_s = 1
+    last_write_wins = True
 
     def files(self, node, nodes):
         return {name: Path(__file__).with_name(name).read_text() for name in SOURCES}
