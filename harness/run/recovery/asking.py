@@ -6,6 +6,7 @@ time is up, everything else stops and it is tried alone, so that the audit's own
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence, Set
 from itertools import count
@@ -38,7 +39,8 @@ _KEYS_PER_TRY = 8
 """How many of the keys of a choice one try asks for."""
 _HANGING_TIMEOUTS = 2
 """After this many timeouts in a row, a node gets one request at a time, and only requests that need it."""
-_TRIES_BEFORE_HANGING = 4
+_HEAD_START_S = 1.0
+"""For how long only the other nodes are asked for a duty, since a timeout leaves its key in doubt."""
 _RECONNECT_PERIOD = 3
 
 _Chain = deque[Duty]
@@ -54,9 +56,12 @@ class Patience(Struct, frozen=True):
     """For how long the duty is then tried alone, which is at least once. None for no such try."""
     pause_share: float = 1 / 4
     """The pause before a retry, as a share of the time since the first try. A long wait thus adds few operations."""
+    begins_until_s: float = math.inf
+    """After this time no further duty is begun. Such duties have no answers."""
+    retries: bool = True
 
 
-ONE_TRY = Patience(lambda duty, first_s: 0)
+ONE_TRY = Patience(lambda duty, first_s: 0, retries=False)
 
 
 async def _never() -> bool:
@@ -77,7 +82,7 @@ class Asker:
         spares_hanging_nodes: bool = False,
     ) -> None:
         self.answers: dict[Duty, list[Answer]] = {}
-        self.sender = Sender(subject, nodes)
+        self.sender = Sender(subject)
         self.progress_s = subject.clients.now_s()
         """When a node has last done what a duty asked."""
         self._spares_hanging_nodes = spares_hanging_nodes
@@ -110,11 +115,10 @@ class Asker:
 
     async def ask(self, duties: Sequence[Duty], patience: Patience) -> None:
         """Try each duty until it is met, or its time is up."""
-        chains: dict[Key, _Chain] = {}
+        chains: dict[object, _Chain] = {}
         for duty in duties:
             self.answers[duty] = []
-            # The keys of a choice may be those of any other choice.
-            chains.setdefault(duty.keys[0] if len(duty.keys) == 1 else None, deque()).append(duty)
+            chains.setdefault(self._name_chain(duty), deque()).append(duty)
         self._patience = patience
         self._fresh = deque(chains.values())
         self._retries = []
@@ -126,6 +130,12 @@ class Asker:
                 await self._finish(retry[1])
 
     # -- the order
+
+    def _name_chain(self, duty: Duty) -> object:
+        if len(duty.keys) == 1:
+            return duty.keys[0]
+        # The keys of a choice may be those of any other choice, so only reads can run side by side.
+        return duty if duty.kind == self._subject.audited.read_kind else None
 
     def _find_overdue(self) -> tuple[float, _Chain] | None:
         now_s = self._clients.now_s()
@@ -149,13 +159,14 @@ class Asker:
     async def _advance(self, chain: _Chain) -> None:
         """Try the first duty of the chain once, and put the chain back for what comes next."""
         duty = chain[0]
-        if self._would_destroy_evidence(duty):
+        is_too_late = not self.answers[duty] and self._clients.now_s() >= self._patience.begins_until_s
+        if is_too_late or self._would_destroy_evidence(duty):
             self._continue(chain)
             return
         await self._try(duty, duty.nodes)
         if not self._list_pending(duty):
             self._continue(chain)
-        elif self._patience is ONE_TRY or self._describe_failure(duty) in self._hopeless:
+        elif not self._patience.retries or self._describe_failure(duty) in self._hopeless:
             await self._give_up(chain)
         else:
             now_s = self._clients.now_s()
@@ -218,7 +229,7 @@ class Asker:
         duty = chain[0]
         answers = self.answers[duty]
         is_behind = bool(list_behind(duty, answers))
-        if self._patience is not ONE_TRY:
+        if self._patience.retries:
             await self._ask_others(duty, is_behind)
         if duty.action is Action.LOOK and (is_behind or not list_servers(answers)):
             self._spoiled.update(duty.keys)
@@ -290,9 +301,8 @@ class Asker:
         is_in_use = not self._busy.isdisjoint(self._threads[node])
         if is_in_use or self._describe_failure(duty) in self._hopeless or self._are_last_tries_due(duty):
             return True
-        # A timeout leaves the key in doubt, so another node gets a few tries first.
-        others = Counter(answer.node for answer in answers if not self._hangs(duty, answer.node))
-        return not is_owed and bool(others) and max(others.values()) < _TRIES_BEFORE_HANGING
+        has_other = any(not self._hangs(duty, answer.node) for answer in answers)
+        return not is_owed and has_other and self._clients.now_s() < answers[0].asked_s + _HEAD_START_S
 
     def _are_last_tries_due(self, duty: Duty) -> bool:
         is_overdue = bool(self.answers[duty]) and self._clients.now_s() >= self._find_limit_s(duty)
@@ -302,7 +312,8 @@ class Asker:
         clients = self._clients
         thread = await self._take_thread(node)
         try:
-            answer = await self.sender.send(duty, key, thread, is_last_try)
+            helpers = [other for other in self._threads if is_last_try or not self._hangs(duty, other)]
+            answer = await self.sender.send(duty, key, thread, helpers, is_last_try)
             answers = self.answers[duty]
             tries = sum(earlier.node == node for earlier in answers)
             answers.append(answer)

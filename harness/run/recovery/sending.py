@@ -19,9 +19,8 @@ from splitbrain.harness.workloads.auditable import Missing, NoSuccess
 class Sender:
     """The tries of one audit, and what they have shown about each key."""
 
-    def __init__(self, subject: Subject, nodes: Sequence[Node]) -> None:
+    def __init__(self, subject: Subject) -> None:
         self.subject = subject
-        self.nodes = nodes
         self.changed: dict[Key, None] = {}
         """The keys that an update may have changed since the last look at them."""
         self.servers = defaultdict[tuple[str, Key], list[Node]](list)
@@ -34,9 +33,9 @@ class Sender:
         self._faults: list[Event] = []
         self._event_count: int | None = None
 
-    async def send(self, duty: Duty, key: Key, thread: int, is_last_try: bool) -> Answer:
-        """Return the answer of the thread's node."""
-        probe = _Probe(self, duty, key, thread)
+    async def send(self, duty: Duty, key: Key, thread: int, helpers: Sequence[Node], is_last_try: bool) -> Answer:
+        """Return the answer of the thread's node. If it refuses to prepare the key, the `helpers` are asked to."""
+        probe = _Probe(self, duty, key, thread, helpers)
         asked = probe.node, key, probe.began_s
         try:
             content, missing = await self._carry_out(duty, probe)
@@ -110,7 +109,7 @@ class Sender:
 class _Probe:
     """One try, as `workloads.auditable.Probe` describes it."""
 
-    def __init__(self, sender: Sender, duty: Duty, key: Key, thread: int) -> None:
+    def __init__(self, sender: Sender, duty: Duty, key: Key, thread: int, helpers: Sequence[Node]) -> None:
         subject = sender.subject
         self.kind = self.last_kind = duty.kind
         self.key = key
@@ -121,6 +120,7 @@ class _Probe:
         self._sender = sender
         self._subject = subject
         self._size = duty.size
+        self._helpers = helpers
 
     async def perform(self, operation: Template) -> Event:
         self.last_kind = self._subject.audited.find_kind(operation)
@@ -131,7 +131,7 @@ class _Probe:
         servers = self._sender.servers[self.last_kind, self.key]
         first = self.node if self.node in servers or not servers else servers[-1]
         refusals = []
-        for node in dict.fromkeys([first, self.node, *self._sender.nodes]):
+        for node in dict.fromkeys([first, self.node, *self._helpers]):
             try:
                 return await self._perform_at(node, operation)
             except NoSuccess as failure:

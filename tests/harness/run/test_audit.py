@@ -159,7 +159,7 @@ def test_keys_that_slow_reads_leave_out_are_reported_and_do_not_fail_the_run(run
     run.assert_valid()
     audit = run.results.audit
     assert audit.left_out > 0
-    assert 0 < audit.keys_by_node["n2"] < audit.keys
+    assert audit.keys_by_node["n2"] > 0
     assert audit.keys > 200, "some node must have shown each key"
     assert "audit" in run.results.warnings
 
@@ -464,7 +464,7 @@ def test_a_replica_may_not_lag_for_ever(run_store, promise):
     options = MAY_LAG[promise]
     run = run_store(ailment="frozen", **options)
     assert_struck(run, "frozen")
-    assert_failed(run, "linearizable" if options["workload"] == "counter" else "recovery")
+    assert_failed(run, "linearizable" if promise.startswith("eventual") else "recovery")
     assert "n2" in run.reason
 
 

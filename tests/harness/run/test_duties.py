@@ -75,7 +75,8 @@ def test_a_replica_that_has_just_made_progress_may_only_be_slow(changed_s, outco
     assert (failure.topic, failure.if_failed) == (CATCH_UP, outcome)
 
 
-@pytest.mark.parametrize(("refused_s", "uptime_s"), [(1.5, 3), (0.5, 1)])
-def test_only_a_long_refusal_is_an_outage(refused_s, uptime_s):
-    beats = [[answer("n1", 0)], [answer("n1", refused_s, error="no"), answer("n1", 2)], [answer("n1", 3)]]
+@pytest.mark.parametrize(("refused_s", "uptime_s"), [([1.5, 1.8], 3), ([0.5], 3), ([0.5, 1.8], 1)])
+def test_only_long_and_repeated_refusals_are_an_outage(refused_s, uptime_s):
+    refusals = [answer("n1", time_s, error="no") for time_s in refused_s]
+    beats = [[answer("n1", 0)], [*refusals, answer("n1", 2)], [answer("n1", 3)]]
     assert measure_uptime_s({look(topic=STEADY): beat for beat in beats}) == uptime_s
