@@ -10,7 +10,7 @@ from splitbrain.harness.store import save
 @pytest.mark.parametrize(
     ("violation", "has_recovered"),
     [
-        (stall_violation(Stall("update", 10**9, 7 * 10**9, 50, "timeout"), 5), True),
+        (stall_violation(Stall("update", 10**9, 7 * 10**9, 50, "timeout", is_silent=True), 5), True),
         (lasting_fault_violation([1], 5, ["kill"]), True),
         (unserved_violation([1], 5, "fault was healed"), False),
     ],
