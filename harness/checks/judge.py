@@ -57,6 +57,7 @@ from splitbrain.harness.nemesis.history import INTERRUPTED, list_successful_node
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.faults import list_custom_faults
+from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import MayTestNothing
 from splitbrain.harness.workloads.leases import has_seen_expiry
 
@@ -161,7 +162,7 @@ def _run_checks(
     is_cut_short = _is_cut_short(observations, despite_doubts["recovery"])
     bypass = _check_bypass(test, observations, requests.faults, events)
     phase_ends_ns = _list_phase_ends(test, observations)
-    counted = _select_for_stats(events, observations)
+    counted = _select_for_stats(test, events, observations)
     stats = bypass or check_stats(
         test, counted, observations.blocking, phase_ends_ns[-1], observations.single_update_rounds
     )
@@ -201,7 +202,7 @@ def _check_purpose(test: Test, events: Sequence[Event]) -> Check | None:
     return None if reason is None else Check(Verdict.UNKNOWN, reason)
 
 
-def _select_for_stats(events: Sequence[Event], observations: RunObservations) -> Sequence[Event]:
+def _select_for_stats(test: Test, events: Sequence[Event], observations: RunObservations) -> Sequence[Event]:
     """Return the events that must show an answer to each of their kinds of operation.
 
     A short run has so few deletes that each may meet a fault. So for those, the success of a probe is enough.
@@ -209,6 +210,10 @@ def _select_for_stats(events: Sequence[Event], observations: RunObservations) ->
     own = _omit_probes(events, observations)
     if observations.successes is None:
         return own
+    if test.operations is not None:  # the reads of the audit show what has become of the listed operations
+        reads = WORKLOADS.find(test.workload).reads
+        listed = {event.index for event in own}
+        return [event for event in events if event.index in listed or event.f in reads]
     excused = {ERASE, REMOVE} & observations.successes.kinds
     excused -= {event.f for event in own if event.type == "ok"}
     return [event for event in own if event.f not in excused] if excused else own
