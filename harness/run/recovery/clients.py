@@ -19,8 +19,11 @@ def describe_client_failure(subject: Subject) -> str | None:
     return f"the client {pool.last_failure}, but it should have replied, with `info` if the node did not"
 
 
-def report_silent_nodes(subject: Subject, since_ns: int, absent: Collection[Node]) -> Findings:
-    """Report the nodes that have answered no client since then, and of which only an open port says that they work."""
+def report_silent_nodes(subject: Subject, since_ns: int, absent: Collection[Node], has_audit: bool) -> Findings:
+    """Report the nodes that have answered no client since then, and of which only an open port says that they work.
+
+    An audit has found that such a node owes nothing, so its silence is no sign of damage.
+    """
     cluster = subject.cluster
     if cluster.has_status or not cluster.environment.policy.watches_exits:
         return Findings()
@@ -33,4 +36,4 @@ def report_silent_nodes(subject: Subject, since_ns: int, absent: Collection[Node
         return Findings()
     message = f"no client of {', '.join(silent)} succeeded after the faults, so recovery is not confirmed"
     advice = "define `status` to tell a follower from a broken node"
-    return Findings(gaps=(Gap(Effect.WARN, SILENT, message, advice, may_be_damage=True),))
+    return Findings(gaps=(Gap(Effect.WARN, SILENT, message, advice, may_be_damage=not has_audit),))

@@ -78,13 +78,17 @@ def list_failed(answers: Answers) -> list[Duty]:
     return [duty for duty in has_had_last_try if list_pending(duty, answers[duty])]
 
 
+def list_catching_up(answers: Answers, terms: Terms) -> set[Node]:
+    """Return the replicas that were behind when their time was up, but were still making progress."""
+    behind = (list_behind(duty, answers[duty]) for duty in list_failed(answers))
+    return {node for nodes in behind if _is_catching_up(nodes, answers, terms) for node in nodes}
+
+
 def judge(answers: Answers, terms: Terms) -> list[Obligation]:
     """Return one obligation for each kind of failure, and then what was met."""
     failures: dict[object, Obligation] = {}
-    failed = list_failed(answers)
-    behind = (list_behind(duty, answers[duty]) for duty in failed)
-    catching_up = {node for nodes in behind if _is_catching_up(nodes, answers, terms) for node in nodes}
-    for duty in failed:
+    catching_up = list_catching_up(answers, terms)
+    for duty in list_failed(answers):
         failure = _describe_failure(duty, answers, terms)
         blamed = failure.nodes if failure.topic in (ONE_NODE, READS) else ()
         if not blamed or not catching_up.issuperset(blamed):  # a probe may wait for its own update

@@ -48,7 +48,7 @@ def assert_plainly_valid(run):
     ("rules", "workload", "topic"),
     [
         ("mostly-down", "register", STEADY),
-        ("cross-shard", "rw-register", SEVERAL_KEYS),
+        pytest.param("cross-shard", "rw-register", SEVERAL_KEYS, marks=pytest.mark.slow),
         pytest.param("mixed", "rw-register", SEVERAL_KEYS, marks=pytest.mark.slow),
         ("frozen-account", "bank", SEVERAL_KEYS),
         pytest.param("quota", "register", NEW_KEY, marks=pytest.mark.slow),
@@ -66,12 +66,13 @@ def test_a_log_may_have_separate_writers_and_readers(run):
     assert "n2 served nothing" in done.results.checks["recovery"].reason
 
 
-@pytest.mark.parametrize("serves", [None, "some", pytest.param("fixed", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("serves", [None, *(pytest.param(row, marks=pytest.mark.slow) for row in ("some", "fixed"))])
 def test_later_keys_may_be_placed_on_other_nodes(run, serves):
     assert_plainly_valid(run("later-placement", serves=serves))
 
 
-@pytest.mark.parametrize("serves", [None, pytest.param("fixed", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("serves", [None, "fixed"])
 def test_a_witness_owes_nothing_and_excuses_no_replica(run, serves):
     done = run("witness+dead", serves=serves)
     [failure] = list_failures(done)
@@ -79,14 +80,14 @@ def test_a_witness_owes_nothing_and_excuses_no_replica(run, serves):
     assert ("`serves`" in done.reason) == (serves is None)
 
 
-@pytest.mark.parametrize(
-    ("rules", "wait"), [("late", "wait 0s"), pytest.param("very-late", "wait 4s", marks=pytest.mark.slow)]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize(("rules", "wait"), [("late", "wait 0s"), ("very-late", "wait 4s")])
 def test_a_late_node_does_not_pass_for_a_witness(run, rules, wait):
     done = run(f"{rules}+dead", options={"scenario": [wait, *STEPS]})
     assert {each.nodes for each in list_failures(done)} == {("n2",)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attributes", [{"serves": "one"}, {"may_rejoin_as_standby": True}])
 def test_the_adapter_can_release_single_nodes(run, attributes):
     assert_plainly_valid(run("dead", **attributes))
@@ -115,6 +116,7 @@ def test_a_wrong_declaration_is_refused(run, attributes):
         run("none", **attributes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("promise", "verdict"), [(None, "unknown"), (True, "invalid"), (False, "valid")])
 def test_the_adapter_decides_whether_an_older_write_may_win(run, promise, verdict):
     done = run("first-wins", "eventual-register", last_write_wins=promise)

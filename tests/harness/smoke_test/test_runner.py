@@ -69,7 +69,7 @@ def test_all_is_right_with_an_adapter_without_mistakes():
     code, steps = attempt()
     assert [steps.pop(name)["outcome"] for name in ("sizes", "erase")] == ["none", "none"]
     assert {step["outcome"] for step in steps.values()} == {"right"}, steps
-    names = "start, read, write, read back, cas, versions, compete, data, close, command, kill, pause, errors"
+    names = "start, read, write, read back, cas, versions, serves, compete, data, close, command, kill, pause, errors"
     assert list(steps) == names.split(", ")
     assert code == 0
 

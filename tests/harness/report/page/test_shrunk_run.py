@@ -119,7 +119,7 @@ def test_a_liveness_failure_shows_what_repeats(tmp_path):
     writes = [{**WRITE, "time_ns": 4 * number * MS, "value": number} for number in range(60)]
     schedule = [cut_off_leader(242, 2000)]
     options = {"mutant": "R12", "time_limit": 2.2, "recovery_timeout": 5, "schedule": schedule, "operations": writes}
-    _, run = save_as_shrunk(tmp_path, "recovery", **options, **SMALL)
+    _, run = save_as_shrunk(tmp_path, "recovery", **options, **SMALL | {"concurrency": 3})
     diagram = read_diagram(run)
     assert any("not answered" in group.outcome for group in diagram.repetitions)
     assert "Messages that keep repeating" in (run / "report.html").read_text()
