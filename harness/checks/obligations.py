@@ -49,7 +49,6 @@ CUSTOM_FAULT: Final = "custom fault"
 """A custom fault that had worked, and whose last call at a node has failed, works at that node again."""
 
 MORE_TIME_ADVICE: Final = "raise --recovery-timeout to read more"
-NEVER_SERVED_ADVICE: Final = "run `splitbrain try` to see whether it works without faults"
 
 
 class Evidence(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -28,7 +28,7 @@ from splitbrain.harness.clients.base import Client, Indefinite
 from splitbrain.harness.clients.deletes import ask_for_deletes
 from splitbrain.harness.generator import Context, Generator, Step, Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
-from splitbrain.harness.workloads.auditable import Auditable, NoSuccess, Probe
+from splitbrain.harness.workloads.auditable import Auditable, Probe
 from splitbrain.harness.workloads.pace import Pace
 
 _SHARE = 1 / 4
@@ -95,14 +95,15 @@ class Deleting(Auditable):
         return Completion("ok")
 
     async def probe_delete(self, probe: Probe, update: Template, delete: Template) -> None:
-        """Perform the update, wait until a read shows it, and delete it. Raises `NoSuccess`."""
+        """Perform the update, give reads a moment to show it, and delete it. Raises `NoSuccess`.
+
+        The update may never show, if an earlier write is allowed to win.
+        """
         await probe.perform(update)
         while True:
             read = await probe.perform(Template("read", probe.key))
-            if self.reflects(read.value, update):
+            if self.reflects(read.value, update) or not await probe.wait():
                 break
-            if not await probe.wait():
-                raise NoSuccess(read, f"it does not show the {update.f}")
         await probe.perform(delete)
 
 

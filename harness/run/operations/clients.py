@@ -24,8 +24,6 @@ _BUSY_POLL_S = 0.002
 _MIN_PAUSE_S = 0.01
 _PAUSE_SHARE = 0.1
 """The pause between attempts, as a share of the time so far. A long wait thus adds few operations to the history."""
-_RECONNECT_PERIOD = 3
-"""One attempt in this many has a new client. The others show whether it works once it has settled."""
 
 
 class NodeClients:
@@ -68,11 +66,6 @@ class NodeClients:
     def reconnect(self, thread: int) -> None:
         """Give a free thread a new client. The old one may be stuck on a connection from before the faults."""
         self._workers[thread].close()
-
-    def prepare_try(self, node: Node, number: int) -> None:
-        """Reconnect the node's thread if the try with this number, counted from 0, is due for that."""
-        if number % _RECONNECT_PERIOD == 1:
-            self.reconnect(self.find_thread(node))
 
     async def on_all(self, items: Sequence[T], action: Callable[[T], Awaitable[R]]) -> dict[T, R]:
         """Run the action for all items concurrently. If the caller is cancelled, no further operation begins."""

@@ -42,6 +42,7 @@ _HANGING_TIMEOUTS = 2
 _HEAD_START_S = 1.0
 """For how long only the other nodes are asked for a duty, since a timeout leaves its key in doubt."""
 _RECONNECT_PERIOD = 3
+"""One try in this many has a new client. The others show whether it works once it has settled."""
 
 _Chain = deque[Duty]
 """The open duties of one key."""

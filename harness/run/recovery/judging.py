@@ -81,7 +81,7 @@ def list_failed(answers: Answers) -> list[Duty]:
 def list_catching_up(answers: Answers, terms: Terms) -> set[Node]:
     """Return the replicas that were behind when their time was up, but were still making progress."""
     behind = (list_behind(duty, answers[duty]) for duty in list_failed(answers))
-    return {node for nodes in behind if _is_catching_up(nodes, answers, terms) for node in nodes}
+    return {node for nodes in behind if nodes and _is_catching_up(nodes, answers, terms) for node in nodes}
 
 
 def judge(answers: Answers, terms: Terms) -> list[Obligation]:
@@ -202,12 +202,13 @@ def _describe_lag(duty: Duty, nodes: Sequence[Node], answers: Answers, terms: Te
 
 
 def _is_catching_up(nodes: Sequence[Node], answers: Answers, terms: Terms) -> bool:
-    # After the first failure, lagging keys are no longer watched, so progress would not show.
-    since_s = min(answers[failed][-1].asked_s for failed in list_failed(answers)) - terms.recent_s
+    # After the first such failure, lagging keys are no longer watched, and only the audit's own updates would show.
+    end_s = min(answers[failed][-1].asked_s for failed in list_failed(answers) if list_behind(failed, answers[failed]))
     for duty, own in answers.items():
         for node in nodes if duty.action is Action.LOOK else ():
             shown = [answer for answer in own if answer.node == node and answer.error is None]
-            if any(new.asked_s >= since_s and new.content != old.content for old, new in pairwise(shown)):
+            changes_s = (new.asked_s for old, new in pairwise(shown) if new.content != old.content)
+            if any(end_s - terms.recent_s <= change_s <= end_s for change_s in changes_s):
                 return True
     return False
 
@@ -245,9 +246,11 @@ def measure_uptime_s(answers: Answers) -> float:
 def _shows_outage(answers: Sequence[Answer]) -> bool:
     """Return whether the node that served in the end, or else every node, had been refusing for long."""
     last = answers[-1]
-    *refusals, _ = (answer for answer in answers if answer.node == last.node)
+    if last.error is not None:
+        return True
+    *refusals, _ = (answer for answer in answers if answer.node == last.node and answer.error != NOT_ASKED)
     # A single error may come from a stale connection.
-    return last.error is not None or (len(refusals) > 1 and last.asked_s - refusals[0].asked_s >= _OUTAGE_S)
+    return len(refusals) > 1 and last.asked_s - refusals[0].asked_s >= _OUTAGE_S
 
 
 def list_outages(answers: Answers) -> list[Sequence[Answer]]:

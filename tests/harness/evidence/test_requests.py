@@ -87,7 +87,7 @@ def test_a_warning_reaches_the_campaign_and_the_log_that_it_cites_is_kept(simula
     code, out, err = simulated(
         f"{command} --tuning flaw=dead --tuning flaw=none", "Plain", nemesis="wipe:edge", interval=1, time_limit=2
     )
-    assert code == 0, out + err
+    assert code == 2, out + err
     campaign = the_campaign(Path("store"))
     rows = {path.parent: json.loads(path.read_text()) for path in campaign.glob("0*/row.json")}
     ((warned, row),) = ((run, row) for run, row in rows.items() if row["warnings"])

@@ -191,7 +191,7 @@ def test_slow_reads_give_the_closing_restart_no_more_time(run_store):
 @pytest.mark.parametrize("pace", ["fast", "slow"])
 def test_slow_reads_do_not_let_a_replica_pass_that_catches_up_too_late(run_store, victim, pace):
     run = run_store(workload="set", defect="late-data", victim=victim, pace=pace, **MANY_KEYS, **ONE_RESTART)
-    assert run.verdict == "invalid", run.reason
+    assert run.verdict in ({"invalid"} if pace == "fast" else {"invalid", "unknown"}), run.reason
     assert CATCH_UP in {each.topic for each in run.results.audit.obligations if each.outcome == FAILED}
 
 

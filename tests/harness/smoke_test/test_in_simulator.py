@@ -82,7 +82,7 @@ def test_a_replica_without_final_reads_does_not_pass_the_concurrent_clients(caps
     adapter = f"{SUPPORT}/defects/forgetful_store.py:FallsSilent"
     call(["try", adapter, "--env", "sim", "--workload", "eventual-register", "--recovery-timeout", "2", "--json"])
     outcomes = {step["step"]: step["outcome"] for step in json.loads(capsys.readouterr().out)["steps"]}
-    assert (outcomes["read back"], outcomes["compete"]) == ("right", "not tried")
+    assert (outcomes["read back"], outcomes["compete"]) == ("right", "change")
 
 
 def test_a_run_names_a_wrong_address_too():
