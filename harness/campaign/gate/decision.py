@@ -308,7 +308,7 @@ def _check_evidence(conclusive: Sequence[Row], partial: Sequence[Row]) -> list[F
 def _check_warnings(warnings: Sequence[WarningGroup], gate: Gate) -> list[Finding]:
     """Return a finding on the warnings that the baseline lacks.
 
-    By default, a warning that may mean damage is unknown: it does not prove a defect, but somebody must look at it.
+    By default, a warning that may mean damage is unknown: it does not prove a defect, but the user must look at it.
     """
     if gate.fail_on_warnings == "none":
         return []

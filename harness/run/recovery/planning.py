@@ -50,7 +50,7 @@ class Planner(Struct, frozen=True, kw_only=True):
         return [kind for kind in self.workload.list_update_kinds() if kind in self.successes.kinds]
 
     def list_owing(self, kind: str, key: Key, is_new: bool = False) -> list[Node]:
-        """Return the nodes that must serve the kind on this very key. A key `is_new` if it is created anew."""
+        """Return the nodes that must serve the kind on this very key. A key `is_new` if it is created again."""
         row = self.topology.rows.get(kind)
         servers: Collection[Node] = ()
         if row is not None and row.serves == ALL:
