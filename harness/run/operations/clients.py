@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
@@ -78,7 +77,6 @@ class NodeClients:
     def now_s(self) -> float:
         return self._runtime.now_ns() / 1e9
 
-    async def back_off(self, began_s: float, limit_s: float = math.inf) -> None:
-        """Pause before the next of the attempts that began at that time, but for no longer than the limit."""
-        pause_s = max(_MIN_PAUSE_S, _PAUSE_SHARE * (self.now_s() - began_s))
-        await self._runtime.sleep(min(pause_s, limit_s))
+    async def back_off(self, began_s: float) -> None:
+        """Pause before the next of the attempts that began at that time."""
+        await self._runtime.sleep(max(_MIN_PAUSE_S, _PAUSE_SHARE * (self.now_s() - began_s)))

@@ -27,6 +27,7 @@ from splitbrain.harness.run.recovery.duties import (
 )
 from splitbrain.harness.run.recovery.sending import Sender
 from splitbrain.harness.run.recovery.subject import Subject
+from splitbrain.harness.run.recovery.threads import Threads
 from splitbrain.harness.workloads.base import HasStreamReads
 
 _THREADS_PER_NODE = 4
@@ -92,8 +93,8 @@ class Asker:
         self._is_interrupted = is_interrupted
         # An error ends the streams of its thread, and the check needs those that have lived through the faults.
         thread_count = 1 if isinstance(subject.workload, HasStreamReads) else _THREADS_PER_NODE
-        self._threads = {node: self._clients.list_threads(node)[:thread_count] for node in nodes}
-        self._busy: set[int] = set()
+        runtime = subject.cluster.environment
+        self._threads = {node: Threads(runtime, self._clients.list_threads(node)[:thread_count]) for node in nodes}
         self._reconnected: set[int] = set()
         self._timeouts = Counter[tuple[Node, bool]]()
         """How many updates (True) or looks (False) in a row have timed out at a node."""
@@ -167,7 +168,7 @@ class Asker:
         await self._try(duty, duty.nodes)
         if not self._list_pending(duty):
             self._continue(chain)
-        elif not self._patience.retries or self._describe_failure(duty) in self._hopeless:
+        elif not self._patience.retries or self._is_hopeless(duty):
             await self._give_up(chain)
         else:
             now_s = self._clients.now_s()
@@ -188,8 +189,10 @@ class Asker:
         """The poll may start a node that has exited. Requests wait meanwhile, since they could end it again."""
         if self._clients.now_s() >= self._exit_poll_s and not self._is_polling:
             self._is_polling = True
-            self._has_ended |= await self._is_interrupted()
-            self._is_polling = False
+            try:
+                self._has_ended |= await self._is_interrupted()
+            finally:
+                self._is_polling = False
             self._exit_poll_s = self._clients.now_s() + _EXIT_POLL_S
 
     # -- the end of a duty's time
@@ -198,7 +201,7 @@ class Asker:
         """Give the first duty of the chain its last tries, unless a duty like it has failed them."""
         duty = chain[0]
         last_tries_s = self._patience.last_tries_s
-        if last_tries_s is not None and self._describe_failure(duty) not in self._hopeless:
+        if last_tries_s is not None and not self._is_hopeless(duty):
             # Nodes that hang come last, so that their timeouts give the others no more time.
             prompt = {node for node in duty.nodes if not self._hangs(duty, node)}
             await self._try_alone(duty, prompt, last_tries_s)
@@ -221,6 +224,11 @@ class Asker:
                 return
             await self._subject.cluster.environment.sleep(_POLL_S)
             await self._poll_for_exits()
+
+    def _is_hopeless(self, duty: Duty) -> bool:
+        """Return whether the duty has been refused just like one that has failed its last tries."""
+        asked = {answer.node for answer in self.answers[duty]}
+        return asked.issuperset(self._list_pending(duty)) and self._describe_failure(duty) in self._hopeless
 
     def _describe_failure(self, duty: Duty) -> object:
         answers = self.answers[duty]
@@ -259,7 +267,7 @@ class Asker:
             for node in self._order_nodes(duty, key):
                 if node not in nodes or node not in self._list_pending(duty):
                     continue
-                if answers and not is_last_try and self._patience.last_tries_s and self._find_overdue():
+                if not is_last_try and self._are_last_tries_due(duty):
                     return
                 if not self._is_spared(duty, node, is_last_try):
                     await self._send(duty, node, key, is_last_try)
@@ -290,7 +298,14 @@ class Asker:
     def _hangs(self, duty: Duty, node: Node) -> bool:
         return self._timeouts[node, duty.action is Action.UPDATE] >= _HANGING_TIMEOUTS
 
+    def _are_last_tries_due(self, duty: Duty) -> bool:
+        """Return whether the time of this duty or of another is up. A further request would only extend it."""
+        if not self._patience.last_tries_s or not self.answers[duty]:
+            return False
+        return self._clients.now_s() >= self._find_limit_s(duty) or self._find_overdue() is not None
+
     def _is_spared(self, duty: Duty, node: Node, is_last_try: bool) -> bool:
+        """A node that hangs gets one request at a time, and only if it owes it or no other node has served it."""
         if not self._hangs(duty, node):
             return False
         answers = self.answers[duty]
@@ -299,44 +314,31 @@ class Asker:
             return True
         if is_last_try:
             return False
-        is_in_use = not self._busy.isdisjoint(self._threads[node])
-        if is_in_use or self._describe_failure(duty) in self._hopeless or self._are_last_tries_due(duty):
+        if self._threads[node].is_in_use or self._describe_failure(duty) in self._hopeless:
             return True
         has_other = any(not self._hangs(duty, answer.node) for answer in answers)
         return not is_owed and has_other and self._clients.now_s() < answers[0].asked_s + _HEAD_START_S
 
-    def _are_last_tries_due(self, duty: Duty) -> bool:
-        is_overdue = bool(self.answers[duty]) and self._clients.now_s() >= self._find_limit_s(duty)
-        return self._patience.last_tries_s is not None and (is_overdue or self._find_overdue() is not None)
-
     async def _send(self, duty: Duty, node: Node, key: Key, is_last_try: bool) -> None:
-        clients = self._clients
-        thread = await self._take_thread(node)
-        try:
-            helpers = [other for other in self._threads if is_last_try or not self._hangs(duty, other)]
-            answer = await self.sender.send(duty, key, thread, helpers, is_last_try)
-            answers = self.answers[duty]
-            tries = sum(earlier.node == node for earlier in answers)
-            answers.append(answer)
+        async with self._threads[node].take() as thread:
+            while self._is_polling:
+                await self._subject.cluster.environment.sleep(_MIN_WAIT_S)
+            preparers = [other for other in self._threads if is_last_try or not self._hangs(duty, other)]
+            answer = await self.sender.send(duty, key, thread, preparers, is_last_try)
+            tries = sum(earlier.node == node for earlier in self.answers[duty])
+            self._note_answer(duty, answer)
             if answer.error is not None and answer.error not in ANSWERS:
                 await self._reconnect_if_due(thread, is_due=tries % _RECONNECT_PERIOD == 1 and len(duty.keys) == 1)
-        finally:
-            self._busy.remove(thread)
 
-        place = node, duty.action is Action.UPDATE
-        is_slow = clients.now_s() - answer.asked_s >= self._subject.test.operation_timeout_s / 2
+    def _note_answer(self, duty: Duty, answer: Answer) -> None:
+        self.answers[duty].append(answer)
+        now_s = self._clients.now_s()
+        place = answer.node, duty.action is Action.UPDATE
+        is_slow = now_s - answer.asked_s >= self._subject.test.operation_timeout_s / 2
         self._timeouts[place] = self._timeouts[place] + 1 if answer.error is not None and is_slow else 0
         if answer.is_good:
-            self.progress_s = clients.now_s()
-            self._last_servers[duty.kind] = node
-
-    async def _take_thread(self, node: Node) -> int:
-        began_s = self._clients.now_s()
-        while self._is_polling or self._busy.issuperset(self._threads[node]):
-            await self._clients.back_off(began_s)
-        thread = next(each for each in self._threads[node] if each not in self._busy)
-        self._busy.add(thread)
-        return thread
+            self.progress_s = now_s
+            self._last_servers[duty.kind] = answer.node
 
     async def _reconnect_if_due(self, thread: int, is_due: bool) -> None:
         """Replace a client after its first error, and now and then, since it may be stuck on an old connection."""

@@ -116,10 +116,12 @@ class _Calm:
         declared = read_declared(self._subject)
         await self._require([duty for duty in duties if duty.kind in declared], declared)
 
-        for group in workload.list_groups(self._keys) if self._keys else ():
+        if not self._keys:
+            return {}
+        for group in workload.list_groups(self._keys):
             duties.append(Duty(SEVERAL_KEYS, Action.UPDATE, group.kind, (None,), nodes, nodes, group=group))
         # An audit repeats the sizes that the history shows, and a short run may have no large value.
-        if self._keys and workload.max_size is not None:
+        if workload.max_size is not None:
             kind = workload.list_update_kinds()[0]
             duties.append(Duty(SIZE, Action.UPDATE, kind, (self._keys[0],), nodes, size=workload.max_size))
         return await self._ask(duties)
@@ -178,7 +180,9 @@ class _Calm:
     async def _take_turns(self, duty: Duty, servers: Collection[Node]) -> bool:
         """Return whether the servers can take two turns each on the duty's key, without a refusal."""
         nodes = [node for node in self._nodes if node in servers]
-        for pause_s in _TURN_PAUSES_S if len(nodes) > 1 else ():
+        if len(nodes) < 2:
+            return False
+        for pause_s in _TURN_PAUSES_S:
             for node in 2 * nodes:
                 await self._subject.cluster.environment.sleep(pause_s)
                 turn = replace(duty, nodes=(node,), owing=())

@@ -22,7 +22,7 @@ def describe_client_failure(subject: Subject) -> str | None:
 def report_silent_nodes(subject: Subject, since_ns: int, absent: Collection[Node], has_audit: bool) -> Findings:
     """Report the nodes that have answered no client since then, and of which only an open port says that they work.
 
-    An audit has found that such a node owes nothing, so its silence is no sign of damage.
+    If an audit has asked such a node, it owes nothing, and its silence is no sign of damage.
     """
     cluster = subject.cluster
     if cluster.has_status or not cluster.environment.policy.watches_exits:
@@ -36,4 +36,5 @@ def report_silent_nodes(subject: Subject, since_ns: int, absent: Collection[Node
         return Findings()
     message = f"no client of {', '.join(silent)} succeeded after the faults, so recovery is not confirmed"
     advice = "define `status` to tell a follower from a broken node"
-    return Findings(gaps=(Gap(Effect.WARN, SILENT, message, advice, may_be_damage=not has_audit),))
+    is_audited = has_audit and never_asked.isdisjoint(silent)
+    return Findings(gaps=(Gap(Effect.WARN, SILENT, message, advice, may_be_damage=not is_audited),))

@@ -48,7 +48,7 @@ from splitbrain.harness.run.recovery.duties import (
 STEADY_S = 2.0
 """For how long the cluster must serve without an outage."""
 _OUTAGE_S = 1.0
-"""A request that is refused for this long shows an outage."""
+"""A request that keeps failing for this long shows an outage."""
 
 _ANYWHERE_RULES = {
     NEW_KEY: "{kind} no longer succeeds on a new key",
@@ -204,13 +204,14 @@ def _describe_lag(duty: Duty, nodes: Sequence[Node], answers: Answers, terms: Te
 def _is_catching_up(nodes: Sequence[Node], answers: Answers, terms: Terms) -> bool:
     # After the first such failure, lagging keys are no longer watched, and only the audit's own updates would show.
     end_s = min(answers[failed][-1].asked_s for failed in list_failed(answers) if list_behind(failed, answers[failed]))
-    for duty, own in answers.items():
-        for node in nodes if duty.action is Action.LOOK else ():
-            shown = [answer for answer in own if answer.node == node and answer.error is None]
-            changes_s = (new.asked_s for old, new in pairwise(shown) if new.content != old.content)
-            if any(end_s - terms.recent_s <= change_s <= end_s for change_s in changes_s):
-                return True
-    return False
+    looks = [own for duty, own in answers.items() if duty.action is Action.LOOK]
+    changes_s = (change_s for own in looks for node in nodes for change_s in _list_changes_s(own, node))
+    return any(end_s - terms.recent_s <= change_s <= end_s for change_s in changes_s)
+
+
+def _list_changes_s(answers: Sequence[Answer], node: Node) -> list[float]:
+    shown = [answer for answer in answers if answer.node == node and answer.error is None]
+    return [new.asked_s for old, new in pairwise(shown) if new.content != old.content]
 
 
 def _list_met(answers: Answers) -> Iterator[Obligation]:
@@ -232,25 +233,19 @@ def _list_met(answers: Answers) -> Iterator[Obligation]:
 
 
 def measure_uptime_s(answers: Answers) -> float:
-    """Return for how long the cluster has answered the duties of the topic `STEADY` since its last outage."""
+    """Return for how long the cluster has served the duties of the topic `STEADY` since its last outage."""
     beats = [own for duty, own in answers.items() if duty.topic == STEADY and own]
-    if not beats:
-        return 0.0
-    since_s = beats[0][0].asked_s
-    for own in beats:
-        if _shows_outage(own):
-            since_s = own[-1].asked_s
-    return beats[-1][-1].asked_s - since_s
+    uptime_s = 0.0
+    for earlier, beat in pairwise(beats):
+        # The time between the tries of one beat is spent on a request that has failed.
+        uptime_s = 0 if _shows_outage(beat) else uptime_s + beat[0].asked_s - earlier[-1].asked_s
+    return uptime_s
 
 
 def _shows_outage(answers: Sequence[Answer]) -> bool:
-    """Return whether the node that served in the end, or else every node, had been refusing for long."""
-    last = answers[-1]
-    if last.error is not None:
-        return True
-    *refusals, _ = (answer for answer in answers if answer.node == last.node and answer.error != NOT_ASKED)
-    # A single error may come from a stale connection.
-    return len(refusals) > 1 and last.asked_s - refusals[0].asked_s >= _OUTAGE_S
+    """Return whether a request has failed for long. Its slowest try may have been lost, and so does not count."""
+    durations_s = sorted(later.asked_s - earlier.asked_s for earlier, later in pairwise(answers))
+    return answers[-1].error is not None or sum(durations_s[:-1]) >= _OUTAGE_S
 
 
 def list_outages(answers: Answers) -> list[Sequence[Answer]]:

@@ -116,9 +116,11 @@ class Planner(Struct, frozen=True, kw_only=True):
 
         Unless the choice `has_old` keys, a node is asked only if it owes new keys too.
         """
+        if not keys:
+            return []
         served = {(duty.kind, node) for duty, answers in so_far.items() for node in list_servers(answers)}
         duties = []
-        for kind in kinds if keys else ():
+        for kind in kinds:
             action = Action.UPDATE if kind in self.workload.list_update_kinds() else Action.PEEK
             nodes = self._list_sharing(kind) if has_old else self.list_owing(kind, None, is_new=True)
             for node in [node for node in nodes if (kind, node) not in served]:

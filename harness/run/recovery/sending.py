@@ -33,9 +33,9 @@ class Sender:
         self._faults: list[Event] = []
         self._event_count: int | None = None
 
-    async def send(self, duty: Duty, key: Key, thread: int, helpers: Sequence[Node], is_last_try: bool) -> Answer:
-        """Return the answer of the thread's node. If it refuses to prepare the key, the `helpers` are asked to."""
-        probe = _Probe(self, duty, key, thread, helpers)
+    async def send(self, duty: Duty, key: Key, thread: int, preparers: Sequence[Node], is_last_try: bool) -> Answer:
+        """Return the answer of the thread's node. If it refuses to prepare the key, the `preparers` are asked to."""
+        probe = _Probe(self, duty, key, thread, preparers)
         asked = probe.node, key, probe.began_s
         try:
             content, missing = await self._carry_out(duty, probe)
@@ -85,7 +85,8 @@ class Sender:
     def _list_key_events(self, key: Key) -> list[Event]:
         recorder = self.subject.recorder
         count = self._event_count
-        for event in self.subject.keys.list_events() if count is None else recorder.peek(count):
+        new_events = self.subject.keys.list_events() if count is None else recorder.peek(count)
+        for event in new_events:
             if event.process == NEMESIS:
                 self._faults.append(event)
                 continue
@@ -109,7 +110,7 @@ class Sender:
 class _Probe:
     """One try, as `workloads.auditable.Probe` describes it."""
 
-    def __init__(self, sender: Sender, duty: Duty, key: Key, thread: int, helpers: Sequence[Node]) -> None:
+    def __init__(self, sender: Sender, duty: Duty, key: Key, thread: int, preparers: Sequence[Node]) -> None:
         subject = sender.subject
         self.kind = self.last_kind = duty.kind
         self.key = key
@@ -120,7 +121,7 @@ class _Probe:
         self._sender = sender
         self._subject = subject
         self._size = duty.size
-        self._helpers = helpers
+        self._preparers = preparers
 
     async def perform(self, operation: Template) -> Event:
         self.last_kind = self._subject.audited.find_kind(operation)
@@ -131,7 +132,7 @@ class _Probe:
         servers = self._sender.servers[self.last_kind, self.key]
         first = self.node if self.node in servers or not servers else servers[-1]
         refusals = []
-        for node in dict.fromkeys([first, self.node, *self._helpers]):
+        for node in dict.fromkeys([first, self.node, *self._preparers]):
             try:
                 return await self._perform_at(node, operation)
             except NoSuccess as failure:

@@ -75,8 +75,16 @@ def test_a_replica_that_has_just_made_progress_may_only_be_slow(changed_s, outco
     assert (failure.topic, failure.if_failed) == (CATCH_UP, outcome)
 
 
-@pytest.mark.parametrize(("refused_s", "uptime_s"), [([1.5, 1.8], 3), ([0.5], 3), ([0.5, 1.8], 1)])
-def test_only_long_and_repeated_refusals_are_an_outage(refused_s, uptime_s):
-    refusals = [answer("n1", time_s, error="no") for time_s in refused_s]
-    beats = [[answer("n1", 0)], [*refusals, answer("n1", 2)], [answer("n1", 3)]]
+@pytest.mark.parametrize(
+    ("failures", "uptime_s"),
+    [
+        pytest.param([("n1", 4.5), ("n1", 4.75)], 2, id="brief refusals"),
+        pytest.param([("n1", 1)], 2, id="one lost request"),
+        pytest.param([("n1", 3), ("n1", 3.5), ("n1", 4), ("n1", 4.5)], 1, id="long refusals"),
+        pytest.param([("n2", 1), ("n3", 3)], 1, id="a timeout at each other node"),
+    ],
+)
+def test_failed_tries_are_no_uptime_and_an_outage_resets_it(failures, uptime_s):
+    failed = [answer(node, time_s, error="no") for node, time_s in failures]
+    beats = [[answer("n1", failed[0].asked_s - 1)], [*failed, answer("n1", 5)], [answer("n1", 6)]]
     assert measure_uptime_s({look(topic=STEADY): beat for beat in beats}) == uptime_s

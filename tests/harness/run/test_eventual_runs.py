@@ -21,7 +21,7 @@ class Lagging(raft.Raft):
 def run(tmp_path, workload, *options):
     (tmp_path / "lagging.py").write_text(ADAPTER)
     words = ["run", "--env", "sim", "--nodes", "3", "--time-limit", "6", "--rate", "50", "--concurrency", "12"]
-    words += ["--nemesis", "partition:leader-in-minority", "--interval", "2", "--seed", "3"]
+    words += ["--nemesis", "partition:leader-in-minority", "--interval", "2", "--seed", "1"]
     own = ["--system", str(tmp_path / "lagging.py"), "--workload", workload, "--directory", str(tmp_path / "run")]
     return call([*words, *own, *options])
 

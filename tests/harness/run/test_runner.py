@@ -222,7 +222,7 @@ class KilledInClosingRestart(SimEnvironment):
     is_out_of_memory = False
 
     async def start(self, node):
-        self.is_out_of_memory = self.now_ns() > 4.5e9  # after the election, the survey and the time limit
+        self.is_out_of_memory = self.now_ns() > 4e9  # after the election, the calm and the time limit
         if not self.is_out_of_memory:
             await super().start(node)
 
@@ -256,7 +256,7 @@ class ForgetsKillOnRestart(SimEnvironment):
     is_restarted = False
 
     async def start(self, node):
-        self.is_restarted = self.now_ns() > 4.5e9  # after the election, the survey and the time limit
+        self.is_restarted = self.now_ns() > 4e9  # after the election, the calm and the time limit
         await super().start(node)
 
     async def unexpected_exits(self, node):
