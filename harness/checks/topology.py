@@ -6,7 +6,8 @@
     fixed    a group of nodes that does not change     that, and each key that it served before the faults
     all      every node                                every key
 
-Some node must always serve each key. The adapter declares rows in `serves`, and `run.recovery.calm` learns the others.
+Some node must always serve each key, and a new key must have as many readers as the keys before the faults. The adapter
+declares rows in `serves`, and `run.recovery.calm` learns the others.
 """
 
 from __future__ import annotations
@@ -97,7 +98,7 @@ def describe_topology(topology: Topology) -> list[str]:
 def _name_servers(row: Row) -> str:
     group = ", ".join(row.nodes)
     names = {ONE: "one node at a time", SOME: f"some of {group}", FIXED: f"the fixed group {group}", ALL: "all nodes"}
-    return f"{names[row.serves]} served"
+    return f"{names[row.serves] if group else 'no node'} served"
 
 
 def format_declaration(topology: Topology) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence,
 from itertools import count
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.clients.base import ANSWERS
@@ -42,8 +43,8 @@ _HANGING_TIMEOUTS = 2
 """After this many timeouts in a row, a node gets one request at a time, and only requests that need it."""
 _HEAD_START_S = 1.0
 """For how long only the other nodes are asked for a duty, since a timeout leaves its key in doubt."""
-_RECONNECT_PERIOD = 3
-"""One try in this many has a new client. The others show whether it works once it has settled."""
+_PERIOD = 3
+"""Of this many tries at a node, one has a new client, and one is slow. Either may remove the cause of an error."""
 
 _Chain = deque[Duty]
 """The open duties of one key."""
@@ -171,10 +172,12 @@ class Asker:
         elif not self._patience.retries or self._is_hopeless(duty):
             await self._give_up(chain)
         else:
-            now_s = self._clients.now_s()
-            pause_s = self._patience.pause_share * (now_s - self.answers[duty][0].asked_s)
-            self._retries.append((now_s + min(max(pause_s, _MIN_PAUSE_S), _MAX_PAUSE_S), chain))
+            self._retries.append((self._clients.now_s() + self._choose_pause_s(duty), chain))
             await self._poll_for_exits()
+
+    def _choose_pause_s(self, duty: Duty) -> float:
+        pause_s = self._patience.pause_share * (self._clients.now_s() - self.answers[duty][0].asked_s)
+        return min(max(pause_s, _MIN_PAUSE_S), _MAX_PAUSE_S)
 
     def _would_destroy_evidence(self, duty: Duty) -> bool:
         touches_spoiled_key = duty.group is not None and not self._spoiled.isdisjoint(duty.group.keys)
@@ -309,7 +312,7 @@ class Asker:
         if not self._hangs(duty, node):
             return False
         answers = self.answers[duty]
-        is_owed = node in duty.owing and not self._spares_hanging_nodes
+        is_owed = (node in duty.owing or duty.min_servers > 1) and not self._spares_hanging_nodes
         if not is_owed and any(answer.is_good for answer in answers):
             return True
         if is_last_try:
@@ -324,11 +327,12 @@ class Asker:
             while self._is_polling:
                 await self._subject.cluster.environment.sleep(_MIN_WAIT_S)
             preparers = [other for other in self._threads if is_last_try or not self._hangs(duty, other)]
-            answer = await self.sender.send(duty, key, thread, preparers, is_last_try)
-            tries = sum(earlier.node == node for earlier in self.answers[duty])
-            self._note_answer(duty, answer)
+            turn = sum(earlier.node == node for earlier in self.answers[duty]) % _PERIOD
+            pause_s = self._choose_pause_s(duty) if turn == _PERIOD - 1 and duty.action is Action.UPDATE else 0
+            answer = await self.sender.send(duty, key, thread, preparers, pause_s)
+            self._note_answer(duty, replace(answer, is_last_try=is_last_try))
             if answer.error is not None and answer.error not in ANSWERS:
-                await self._reconnect_if_due(thread, is_due=tries % _RECONNECT_PERIOD == 1 and len(duty.keys) == 1)
+                await self._reconnect_if_due(thread, is_due=turn == 1 and len(duty.keys) == 1)
 
     def _note_answer(self, duty: Duty, answer: Answer) -> None:
         self.answers[duty].append(answer)

@@ -114,17 +114,17 @@ class _Calm:
         nodes = self._nodes
         duties = self._list_kinds()
         declared = read_declared(self._subject)
-        await self._require([duty for duty in duties if duty.kind in declared], declared)
-
-        if not self._keys:
+        if not duties:
             return {}
+        required = await self._require([duty for duty in duties if duty.kind in declared], declared)
+        duties = [duty for duty in duties if declared.get(duty.kind) != ALL]
         for group in workload.list_groups(self._keys):
             duties.append(Duty(SEVERAL_KEYS, Action.UPDATE, group.kind, (None,), nodes, nodes, group=group))
         # An audit repeats the sizes that the history shows, and a short run may have no large value.
         if workload.max_size is not None:
             kind = workload.list_update_kinds()[0]
             duties.append(Duty(SIZE, Action.UPDATE, kind, (self._keys[0],), nodes, size=workload.max_size))
-        return await self._ask(duties)
+        return {**required, **await self._ask(duties)}
 
     def _list_kinds(self) -> list[Duty]:
         """Look at each key and store data in it, at every node. The other kinds share the keys among them."""
@@ -142,7 +142,7 @@ class _Calm:
             for kind, key in pairs
         ]
 
-    async def _require(self, duties: Sequence[Duty], declared: Mapping[str, Serving]) -> None:
+    async def _require(self, duties: Sequence[Duty], declared: Mapping[str, Serving]) -> Answers:
         """Wait until the cluster does what is declared."""
         required = [replace(duty, owing=duty.owing if declared[duty.kind] == ALL else ()) for duty in duties]
         asker = Asker(self._subject, self._nodes)
@@ -150,6 +150,7 @@ class _Calm:
         for duty in required:
             if list_pending(duty, asker.answers[duty]):
                 raise self._describe_unmet(duty, asker.answers)
+        return asker.answers
 
     def _describe_unmet(self, duty: Duty, answers: Answers) -> EnvironmentFailure:
         pending = list_pending(duty, answers[duty])
@@ -165,7 +166,7 @@ class _Calm:
         for duty, own in answers.items():
             if duty.topic == EVERY_KEY and (servers := list_servers(own)):
                 by_kind[duty.kind][duty] = servers
-        rows = {}
+        rows = {duty.kind: Row(ONE, ()) for duty in answers if duty.topic == EVERY_KEY}
         for kind, by_duty in by_kind.items():
             groups = list(by_duty.values())
             if kind in declared:

@@ -36,6 +36,8 @@ class Duty(Struct, frozen=True, eq=False):
     """The key, or several keys of which any will do."""
     nodes: tuple[Node, ...]
     owing: Collection[Node] = ()
+    min_servers: int = 1
+    """How many of the nodes must serve it."""
     asks_all: bool = False
     """Whether each of the nodes is asked at least once, so that the history shows its copy."""
     must_agree: bool = False
@@ -92,6 +94,8 @@ def list_pending(duty: Duty, answers: Sequence[Answer]) -> list[Node]:
     successes = [answer for answer in answers if answer.error is None]
     good = {answer.node for answer in successes if answer.is_good}
     pending = set(duty.owing) - good
+    if 0 < len(good) < duty.min_servers:
+        pending.update(set(duty.nodes) - good)
     if duty.asks_all:
         pending.update(set(duty.nodes).difference(answer.node for answer in answers))
     pending.update(list_behind(duty, answers))

@@ -123,7 +123,10 @@ def _describe_failure(duty: Duty, answers: Answers, terms: Terms) -> Obligation:
         return _blame_nodes(failure, duty, answers, terms)
     if duty.topic == EVERY_KEY:
         return replace(failure, unserved=_list_unserved(answers))
-    return _blame_cluster(failure, duty, refusals[-1].refused_kind if refusals else duty.kind, answers, terms)
+    # The preparation of the key is to blame only if the duty's own request never got its turn.
+    kinds = [answer.refused_kind for answer in refusals]
+    kind = duty.kind if duty.kind in kinds or not kinds else kinds[-1]
+    return _blame_cluster(failure, duty, kind, answers, terms)
 
 
 def _is_served(kind: str, answers: Answers) -> bool:
@@ -145,6 +148,10 @@ def _blame_nodes(failure: Obligation, duty: Duty, answers: Answers, terms: Terms
         advice = f"{learned}; declare `serves` if that is wrong, or {advice}"
     failure = replace(failure, topic=ONE_NODE, advice=advice)
 
+    servers = ", ".join(sorted(list_servers(answers[duty])))
+    if servers and duty.min_servers > 1:
+        problem = f"only {servers} can read the new {terms.name_key(duty.keys[0])}, and not {duty.min_servers} nodes"
+        return replace(failure, nodes=(), problem=problem, rule="a new key has too few replicas")
     if not any(list_servers(own).intersection(failure.nodes) for own in answers.values()):
         return replace(failure, problem=f"the clients of {names} no longer succeed", rule=DEAF_NODE_RULE)
     problem = f"{names} no longer serves {_name_request(duty, duty.kind, terms)}"

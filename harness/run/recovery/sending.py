@@ -33,18 +33,21 @@ class Sender:
         self._faults: list[Event] = []
         self._event_count: int | None = None
 
-    async def send(self, duty: Duty, key: Key, thread: int, preparers: Sequence[Node], is_last_try: bool) -> Answer:
-        """Return the answer of the thread's node. If it refuses to prepare the key, the `preparers` are asked to."""
-        probe = _Probe(self, duty, key, thread, preparers)
+    async def send(self, duty: Duty, key: Key, thread: int, preparers: Sequence[Node], pause_s: float) -> Answer:
+        """Return the answer of the thread's node. If it refuses to prepare the key, the `preparers` are asked to.
+
+        The probe pauses after each of its updates, since a key may accept only so many in a second.
+        """
+        probe = _Probe(self, duty, key, thread, preparers, pause_s)
         asked = probe.node, key, probe.began_s
         try:
             content, missing = await self._carry_out(duty, probe)
         except NoSuccess as failure:
             # After a mismatch the node has made its comparison, and the check of the history judges the result.
             if failure.completion.error != "mismatch":
-                return Answer(*asked, str(failure), probe.last_kind, is_last_try=is_last_try)
+                return Answer(*asked, str(failure), probe.last_kind)
             content = missing = None
-        return Answer(*asked, content=content, missing=missing, is_last_try=is_last_try)
+        return Answer(*asked, content=content, missing=missing)
 
     async def _carry_out(self, duty: Duty, probe: _Probe) -> tuple[object, Missing | None]:
         workload = self._workload
@@ -110,7 +113,9 @@ class Sender:
 class _Probe:
     """One try, as `workloads.auditable.Probe` describes it."""
 
-    def __init__(self, sender: Sender, duty: Duty, key: Key, thread: int, preparers: Sequence[Node]) -> None:
+    def __init__(
+        self, sender: Sender, duty: Duty, key: Key, thread: int, preparers: Sequence[Node], pause_s: float
+    ) -> None:
         subject = sender.subject
         self.kind = self.last_kind = duty.kind
         self.key = key
@@ -122,8 +127,12 @@ class _Probe:
         self._subject = subject
         self._size = duty.size
         self._preparers = preparers
+        self._pause_s = pause_s
+        self._has_just_updated = False
 
     async def perform(self, operation: Template) -> Event:
+        if self._has_just_updated and self._pause_s:
+            await self._subject.cluster.environment.sleep(self._pause_s)
         self.last_kind = self._subject.audited.find_kind(operation)
         if self.last_kind == self.kind:
             return await self._perform_at(self.node, operation)
@@ -158,7 +167,8 @@ class _Probe:
 
     def _note_change(self, completion: Event, operation: Template) -> None:
         workload = self._subject.audited
-        if workload.is_update(completion):
+        self._has_just_updated = workload.is_update(completion)
+        if self._has_just_updated:
             self._sender.changed.update(dict.fromkeys(workload.find_keys(operation)))
 
     def new_value(self) -> int:

@@ -81,6 +81,24 @@ def test_a_witness_owes_nothing_and_excuses_no_replica(run, serves):
 
 
 @pytest.mark.slow
+def test_a_new_key_needs_as_many_replicas_as_before(run):
+    failure, *_ = list_failures(run("witness+new-keys-at-one"))
+    assert (failure.topic, failure.kind) == (ONE_NODE, "read")
+
+
+@pytest.mark.slow
+def test_a_probe_does_not_use_up_the_rate_limit_of_its_key(run):
+    done = run("hot-key", "cas-register", serves="all", startup_timeout_s=60, recovery_timeout_s=60)
+    assert_plainly_valid(done)
+    assert read_table(done) == dict.fromkeys(("read", "write", "cas"), "all")
+
+
+@pytest.mark.slow
+def test_a_kind_that_the_calm_could_not_place_is_shown(run):
+    assert not run("hot-key").results.audit.topology.rows["write"].nodes
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("rules", "wait"), [("late", "wait 0s"), ("very-late", "wait 4s")])
 def test_a_late_node_does_not_pass_for_a_witness(run, rules, wait):
     done = run(f"{rules}+dead", options={"scenario": [wait, *STEPS]})

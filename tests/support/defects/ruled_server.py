@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 
-data, lock = {}, threading.Lock()
+data, updated_s, lock = {}, {}, threading.Lock()
 state = {"began_s": time.monotonic(), "restart_s": None, "old": set()}
 
 
@@ -45,6 +45,10 @@ def is_refused(rule, node, f, args):
         case "later-placement":
             holders = ("n2", "n3") if is_broken and keys[0] not in state["old"] else ("n1", "n2")
             return keys[0] in data and node not in holders
+        case "new-keys-at-one":
+            return is_broken and node == "n2" and keys[0] not in state["old"]
+        case "hot-key":
+            return any(time.monotonic() < updated_s.get(key, -1) + 1 for key in written)
         case "witness":
             return node == "n3"
         case "late" | "very-late":
@@ -62,6 +66,11 @@ def execute(rules, f, key=None, first=None, second=None):
             if not ("first-wins" in rules and key in data):
                 data[key] = first
             return first
+        case "cas":
+            matches = data.get(key) == first
+            if matches:
+                data[key] = second
+            return matches
         case "add" | "append":
             data.setdefault(key, []).append(first)
             return len(data[key]) - 1
@@ -85,6 +94,7 @@ def answer(rules, node, f, args):
             return {"ok": None}
         if any(is_refused(rule, node, f, args) for rule in rules):
             return {"refused": "unavailable"}
+        updated_s.update(dict.fromkeys(list_keys(f, args, is_written=True), time.monotonic()))
         return json.loads(json.dumps({"ok": execute(rules, f, *args)}))
 
 

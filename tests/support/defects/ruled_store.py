@@ -11,7 +11,7 @@ from splitbrain import Definite, System
 class Client:
     def __init__(self, node):
         self.node = node
-        for f in ("read", "write", "add", "members", "append", "poll", "transact", "balances", "transfer"):
+        for f in ("read", "write", "cas", "add", "members", "append", "poll", "transact", "balances", "transfer"):
             setattr(self, f, partial(self.call, f))
 
     def call(self, f, *args):
@@ -25,7 +25,7 @@ class Client:
 
 class RuledStore(System):
     rules = "none"
-    workloads = ("register", "eventual-register", "set", "log", "rw-register", "bank")
+    workloads = ("register", "cas-register", "eventual-register", "set", "log", "rw-register", "bank")
     definite = (ConnectionRefusedError,)
     recovery_timeout_s = startup_timeout_s = 8
     convergence_s = 1
