@@ -52,6 +52,13 @@ def test_a_cluster_that_has_recovered_meets_any_duty(answers, owing, asks_all):
     assert not list_pending(duty, answers)
 
 
+def test_any_nodes_may_be_the_replicas_of_a_key():
+    duty = look(nodes=("n1", "n2", "n3"), owing=(), asks_all=False, min_servers=2)
+    answers = [answer("n1"), answer("n2", error="no")]
+    assert list_pending(duty, answers) == ["n2", "n3"]
+    assert not list_pending(duty, [*answers, answer("n3")])
+
+
 def list_failures(answers):
     return [each for each in judge(answers, TERMS) if each.outcome == FAILED]
 
