@@ -171,7 +171,7 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str, evi
     noun = "key" if len(keys) == 1 else "keys"
     return _build_liveness_violation(
         f"liveness keys were not served s after the last {last_event}",
-        f"the cluster did not recover. {limit_s:g} s after the last {last_event} "
+        f"the cluster did not recover. {limit_s:g} s after the last {last_event}, "
         f"{_format_key_count(keys)} not served: {noun} {names}{more}{evidence}.",
         keys,
         limit_s,

@@ -326,7 +326,7 @@ class Asker:
         async with self._threads[node].take() as thread:
             while self._is_polling:
                 await self._subject.cluster.environment.sleep(_MIN_WAIT_S)
-            preparers = [other for other in self._threads if is_last_try or not self._hangs(duty, other)]
+            preparers = [other for other in self._threads if not self._hangs(duty, other)]
             turn = sum(earlier.node == node for earlier in self.answers[duty]) % _PERIOD
             pause_s = self._choose_pause_s(duty) if turn == _PERIOD - 1 and duty.action is Action.UPDATE else 0
             answer = await self.sender.send(duty, key, thread, preparers, pause_s)

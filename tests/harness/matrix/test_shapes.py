@@ -91,6 +91,13 @@ def test_a_correct_system_is_valid_without_faults(tmp_path, shape, workload):
     cases.run_steps(Case(workload, shapes=(shape,)), ["wait 3s"], tmp_path).assert_valid()
 
 
+@needs_simulator
+@pytest.mark.slow
+def test_a_node_that_hangs_gives_a_late_key_no_more_time(tmp_path):
+    name = "lock/witness+followers-hang/late-old-keys work_s=1 rate=25 concurrency=9 seed=34"
+    check_cell(Case.parse(name), tmp_path)
+
+
 # -- combinations
 
 
