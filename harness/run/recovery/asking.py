@@ -328,11 +328,17 @@ class Asker:
                 await self._subject.cluster.environment.sleep(_MIN_WAIT_S)
             preparers = [other for other in self._threads if not self._hangs(duty, other)]
             turn = sum(earlier.node == node for earlier in self.answers[duty]) % _PERIOD
-            pause_s = self._choose_pause_s(duty) if turn == _PERIOD - 1 and duty.action is Action.UPDATE else 0
+            pause_s = self._choose_probe_pause_s(duty) if turn == _PERIOD - 1 else 0
             answer = await self.sender.send(duty, key, thread, preparers, pause_s)
             self._note_answer(duty, replace(answer, is_last_try=is_last_try))
             if answer.error is not None and answer.error not in ANSWERS:
                 await self._reconnect_if_due(thread, is_due=turn == 1 and len(duty.keys) == 1)
+
+    def _choose_probe_pause_s(self, duty: Duty) -> float:
+        """Return the pause within a slow try. It must not postpone the last tries."""
+        pause_s = self._choose_pause_s(duty)
+        has_time = self._clients.now_s() + 2 * pause_s < self._find_limit_s(duty)
+        return pause_s if has_time and duty.action is Action.UPDATE else 0
 
     def _note_answer(self, duty: Duty, answer: Answer) -> None:
         self.answers[duty].append(answer)

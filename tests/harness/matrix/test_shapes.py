@@ -178,6 +178,11 @@ def draw_pairs_of_defects(draw):
             " seed=2",
             "oldest-lost",
         ),
+        # The last tries of the accepted failure must not outlast the other defect.
+        (
+            "scan/hash+partial/one-kind-refused fault=pause moment_s=0.5 work_s=3 rate=120 concurrency=9 seed=82",
+            "late-old-keys",
+        ),
     ],
 )
 def test_an_accepted_failure_hides_no_other_in_a_sample(tmp_path, name, flaw):

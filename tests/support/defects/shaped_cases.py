@@ -311,7 +311,7 @@ class Outcome:
         if not all(warning.advice for warning in self.run.results.warning_details):
             return "a warning does not say what to do"
         if self.harms:
-            return None if self.run.verdict == "invalid" else "a harm was not reported"
+            return None if self.run.verdict == "invalid" or self._has_ended_unseen() else "a harm was not reported"
         if any(name not in HANDICAPS for name in {*self.taken, *self.struck} & {*FLAWS}):
             return None  # a defect has struck, but it took nothing that was owed, so no verdict is wrong
         if self.run.verdict != "valid" and not self._is_undecided_queue() and not self._is_starved_workload():
@@ -319,6 +319,11 @@ class Outcome:
         if any(warning.may_be_damage for warning in self.run.results.warning_details):
             return "a correct system has a warning that may mean damage"
         return None
+
+    def _has_ended_unseen(self):
+        """A handicap can hold up the audit until a defect is over. The run must then say that it was late."""
+        is_held_up = bool(HANDICAPS.keys() & set(self.case.flaws))
+        return is_held_up and rules.LATE_KEYS.keys() >= set(self.harms) and "audit" in self.warnings
 
     def _is_undecided_queue(self):
         """An indeterminate dequeue can leave a history undecided. Any other doubt would let the law hold by itself."""

@@ -288,7 +288,7 @@ LATE_KEYS = {
     "late-old-keys": Defect(REFUSE, _aim_at_early_updates_of_some_old_keys),
 }
 """Some old keys recover too late. With a handicap, no audit can ask for every key before the defect is over, so the
-run may be valid.
+run may be valid, with a note.
 """
 
 GENERATED = (*DEFECTS, *HANDICAPS, *LATE_KEYS)
