@@ -6,8 +6,8 @@
     fixed    a group of nodes that does not change     that, and each key that it served before the faults
     all      every node                                every key
 
-Some node must always serve each key, and a new key must have as many readers as the keys before the faults. The adapter
-declares rows in `serves`, and `run.recovery.calm` learns the others.
+Some node must always serve each key, and the number of a key's readers must not fall. The adapter declares rows in
+`serves`, and `run.recovery.calm` learns the others.
 """
 
 from __future__ import annotations

@@ -235,7 +235,9 @@ class Asker:
 
     def _describe_failure(self, duty: Duty) -> object:
         answers = self.answers[duty]
-        return duty.topic, duty.action, duty.kind, bool(list_behind(duty, answers)), *list_pending(duty, answers)
+        is_behind = bool(list_behind(duty, answers))
+        is_unprepared = any(answer.refused_kind not in ("", duty.kind) for answer in answers)
+        return duty.topic, duty.action, duty.kind, is_behind, is_unprepared, *list_pending(duty, answers)
 
     async def _give_up(self, chain: _Chain) -> None:
         duty = chain[0]

@@ -120,10 +120,11 @@ class _Calm:
         duties = [duty for duty in duties if declared.get(duty.kind) != ALL]
         for group in workload.list_groups(self._keys):
             duties.append(Duty(SEVERAL_KEYS, Action.UPDATE, group.kind, (None,), nodes, nodes, group=group))
-        # An audit repeats the sizes that the history shows, and a short run may have no large value.
+        # An audit repeats the sizes that the history shows, and a short run may have no large value. The turns may
+        # delete the first keys.
         if workload.max_size is not None:
             kind = workload.list_update_kinds()[0]
-            duties.append(Duty(SIZE, Action.UPDATE, kind, (self._keys[0],), nodes, size=workload.max_size))
+            duties.append(Duty(SIZE, Action.UPDATE, kind, (self._keys[-1],), nodes, size=workload.max_size))
         return {**required, **await self._ask(duties)}
 
     def _list_kinds(self) -> list[Duty]:

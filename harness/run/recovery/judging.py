@@ -150,8 +150,8 @@ def _blame_nodes(failure: Obligation, duty: Duty, answers: Answers, terms: Terms
 
     servers = ", ".join(sorted(list_servers(answers[duty])))
     if servers and duty.min_servers > 1:
-        problem = f"only {servers} can read the new {terms.name_key(duty.keys[0])}, and not {duty.min_servers} nodes"
-        return replace(failure, nodes=(), problem=problem, rule="a new key has too few replicas")
+        problem = f"only {servers} can read {terms.name_key(duty.keys[0])}, and not {duty.min_servers} nodes"
+        return replace(failure, nodes=(), problem=problem, rule="a key has too few replicas")
     if not any(list_servers(own).intersection(failure.nodes) for own in answers.values()):
         return replace(failure, problem=f"the clients of {names} no longer succeed", rule=DEAF_NODE_RULE)
     problem = f"{names} no longer serves {_name_request(duty, duty.kind, terms)}"

@@ -21,7 +21,7 @@ from splitbrain.harness.checks.obligations import (
     STEADY,
 )
 from splitbrain.harness.checks.successes import SuccessTable
-from splitbrain.harness.checks.topology import ALL, FIXED, GROUPS, ONE, Topology
+from splitbrain.harness.checks.topology import ALL, FIXED, GROUPS, ONE, SOME, Topology
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.duties import Action, Answers, Duty, list_servers
 from splitbrain.harness.workloads.auditable import Auditable, LargeUpdate
@@ -103,7 +103,7 @@ class Planner(Struct, frozen=True, kw_only=True):
         return sorted(duties, key=lambda duty: duty.keys[0] in updated)  # one key may have many sizes
 
     def list_replicas(self, new_keys: Sequence[Key]) -> list[Duty]:
-        """Let as many nodes read each new key as have read each key of the calm, whichever nodes these are."""
+        """Let the new keys, and those of the calm, have as many readers as in the calm, whichever nodes these are."""
         kind = self.workload.look_kind
         row = self.topology.rows.get(kind)
         if row is None or row.serves not in GROUPS or self.workload.read_kind is None:
@@ -112,7 +112,9 @@ class Planner(Struct, frozen=True, kw_only=True):
         count = min(counts, default=0) - len(set(row.nodes).difference(self._list_sharing(kind)))
         if count < 2:
             return []
-        return [Duty(ONE_NODE, Action.PEEK, kind, (key,), self.nodes, min_servers=count) for key in new_keys]
+        # A fixed group owes the keys of the calm anyway.
+        keys = [*new_keys, *self.successes.calm_servers] if row.serves == SOME else new_keys
+        return [Duty(ONE_NODE, Action.PEEK, kind, (key,), self.nodes, min_servers=count) for key in keys]
 
     def list_groups(self) -> list[Duty]:
         """Repeat the requests with several keys. They share the key None, so that they do not conflict."""

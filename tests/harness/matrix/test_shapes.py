@@ -98,6 +98,13 @@ def test_a_node_that_hangs_gives_a_late_key_no_more_time(tmp_path):
     check_cell(Case.parse(name), tmp_path)
 
 
+@needs_simulator
+@pytest.mark.slow
+def test_the_largest_value_is_repeated_on_a_key_that_holds_data(tmp_path):
+    name = "eventual-register/partial+late-joiner/old-large-refused moment_s=0.5 work_s=3 rate=120 concurrency=12"
+    check_cell(Case.parse(f"{name} seed=3"), tmp_path)
+
+
 # -- combinations
 
 

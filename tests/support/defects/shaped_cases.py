@@ -42,6 +42,7 @@ SETS = ("set", "set-full")
 TRANSACTIONS = ("list-append", "rw-register", "predicate")
 DIRECTORIES = ("watch", "scan", "feed")
 WITHOUT_READS = ("lock", "queue", "total-queue", "at-least-once-queue")
+AT_ONE = ("unreadable-at-one", "late-at-one", "hangs-at-one")
 LOSSES = [name for name, defect in DEFECTS.items() if defect.effect == rules.LOSE]
 
 # -- what makes sense
@@ -57,7 +58,7 @@ def suits(name, workload):
         case "lagging":
             # The other workloads have no weaker promise under which any read may be stale.
             return workload in ("eventual-register", *SETS, "counter", "log", *TRANSACTIONS)
-        case _ if name in ("unreadable", "unreadable-at-one", "late-at-one", "hangs-at-one", *HANDICAPS):
+        case _ if name in ("unreadable", *AT_ONE, *HANDICAPS):
             return workload not in WITHOUT_READS
         case "hash" | "range" | "moved" | "partial" | "declared-quota" | "no-new-keys":
             return workload != "bank"  # it has no keys
@@ -289,7 +290,13 @@ class Outcome:
     @property
     def harms(self):
         """The defects that have done harm which clients can see."""
-        return [name for name, taken in self.taken.items() if name not in LOSSES or not self._may_hide(taken[0].key)]
+        owed = {name: taken for name, taken in self.taken.items() if not self._may_have_moved(name, taken)}
+        return [name for name, taken in owed.items() if name not in LOSSES or not self._may_hide(taken[0].key)]
+
+    def _may_have_moved(self, name, taken):
+        """Partial replicas may move, and only the keys of the calm have a known number of them."""
+        is_of_calm = any(access.key < WORKLOADS[self.case.workload].new_key_count for access in taken)
+        return "partial" in self.case.shapes and name in AT_ONE and not is_of_calm
 
     @property
     def workload_end_ns(self):
