@@ -180,3 +180,10 @@ def test_the_holder_of_a_forgotten_lock_does_not_hide_the_loss_by_acquiring_it_a
     job = sensitivity.Job("lock", "one-of-many-keys-lost", seed=79583)
     run = sensitivity.run_job([sys.executable, "-m", "splitbrain"], job)
     assert (run.truth, run.verdict) == (Truth.DAMAGED, "invalid"), run.reason
+
+
+@pytest.mark.slow
+def test_the_turn_of_another_node_does_not_repair_a_restarted_replica_unseen():
+    job = sensitivity.Job("lock", "replica-misses-update", seed=95705)
+    run = sensitivity.run_job([sys.executable, "-m", "splitbrain"], job)
+    assert (run.truth, run.verdict) == (Truth.DAMAGED, "invalid")
