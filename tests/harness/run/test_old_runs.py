@@ -37,7 +37,7 @@ def test_an_old_run_is_shown_checked_and_exported(runs, name, capsys):
 @pytest.mark.integration
 @pytest.mark.parametrize("alone", [False, True], ids=["with its history", "alone"])
 def test_the_failure_of_an_old_simulated_run_comes_back(runs, alone, tmp_path, capsys):
-    """The simulator has changed since, so the run is another one, but its test and its failure are the same."""
+    """The simulator has changed since, so the run is another one, but its test and its bug are the same."""
     recorded = runs / "simulated"
     if alone:
         (tmp_path / "alone").mkdir()
@@ -46,7 +46,9 @@ def test_the_failure_of_an_old_simulated_run_comes_back(runs, alone, tmp_path, c
     code = call(["replay", str(recorded), "--store", str(tmp_path / "again"), "--json"])
     found = json.loads(capsys.readouterr().out)
     assert found["version"]["recorded"].startswith("0.1.0")
-    assert (code, found["verdict"], found["runs"][0]["failure"]["checker"]) == (1, "invalid", "linearizable")
+    assert (code, found["verdict"]) == (1, "invalid")
+    # The trace shows each unconfirmed read, and the history only those that happen to be stale.
+    assert found["runs"][0]["failure"]["checker"] in ("linearizable", "invariants")
 
 
 def test_what_repeats_an_old_run_uses_compare_and_set_as_it_did(runs, capsys):

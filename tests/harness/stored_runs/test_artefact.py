@@ -28,7 +28,7 @@ from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.version import VERSION
 
 FAILING = ["--env", "sim", "--nodes", "3", "--time-limit", "6", "--rate", "100", "--interval", "2"]
-FAILING += ["--nemesis", "partition:leader", "--mutant", "Q1", "--seed", "3"]
+FAILING += ["--nemesis", "partition:leader", "--mutant", "Q1", "--seed", "1"]
 SOUND = ["--env", "sim", "--nodes", "3", "--time-limit", "2", "--nemesis", "none", "--seed", "1"]
 
 

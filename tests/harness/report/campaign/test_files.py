@@ -350,7 +350,8 @@ def test_one_run_is_one_screen(splitbrain, broken):
     found = summary(splitbrain("runs", "--verdict", "invalid", "--json")[1])["runs"]
     code, out, _ = splitbrain("show", found[0]["run"])
     assert code == 0
-    assert len(out.splitlines()) <= 50
+    above_counterexample, _ = out.split("shortest failing window")  # the length of that depends on the seed
+    assert len(above_counterexample.splitlines()) <= 40
     for word in ("verdict        invalid: ", "signature      linearizable: ", "faults         ", "latency        p50 "):
         assert word in out
     assert f"to run again   {found[0]['command']}" in out
