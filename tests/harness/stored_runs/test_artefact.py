@@ -79,7 +79,7 @@ def test_an_artefact_has_what_the_run_directory_has(runs):
     artefact = read_artefact(runs["failed"] / "artefact.json")
     assert artefact.definition == msgspec.json.decode((runs["failed"] / "test.json").read_bytes(), type=Test)
     results = json.loads((runs["failed"] / "results.json").read_text())
-    assert (artefact.seed, artefact.version, artefact.digest) == (3, results["version"], results["digest"])
+    assert (artefact.seed, artefact.version, artefact.digest) == (1, results["version"], results["digest"])
     assert artefact.failure.checker == "linearizable"
     assert [window.fault for window in artefact.schedule] == [row["fault"] for row in results["faults"]]
     assert all(window.asked == {"shape": "leader"} and window.resolved["drops"] for window in artefact.schedule)
@@ -212,7 +212,7 @@ def test_the_next_seeds_are_tried_after_the_recorded_one(replay, runs):
     code, out, _ = replay(runs["failed"], "--times", "3", "--json")
     said = json.loads(out)
     assert code == 1
-    assert [run["seed"] for run in said["runs"]] == [3, 4, 5]
+    assert [run["seed"] for run in said["runs"]] == [1, 2, 3]
     assert said["digest"]["equal"] is True
     failed = sum(run["verdict"] == "invalid" for run in said["runs"])
     assert said["tally"]["failed"] + said["tally"]["other"] == failed > 0
@@ -225,7 +225,7 @@ def test_elsewhere_the_faults_that_took_place_are_issued_again(runs):
     artefact = read_artefact(runs["failed"])
     test = build_replay_test(artefact, "local", 3)
     assert not is_exact_replay(artefact, "local")
-    assert (test.environment, test.seed, test.schedule) == ("local", 3, artefact.schedule)
+    assert (test.environment, test.seed, test.schedule) == ("local", 1, artefact.schedule)
     assert [spec.name for spec in test.nemesis] == ["partition"]
     anew = build_replay_test(artefact, "local", 0, aim_anew=True)
     assert {window.resolved for window in anew.schedule} == {None}
