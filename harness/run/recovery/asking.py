@@ -344,12 +344,10 @@ class Asker:
 
     def _note_answer(self, duty: Duty, answer: Answer) -> None:
         self.answers[duty].append(answer)
-        now_s = self._clients.now_s()
         place = answer.node, duty.action is Action.UPDATE
-        is_slow = now_s - answer.asked_s >= self._subject.test.operation_timeout_s / 2
-        self._timeouts[place] = self._timeouts[place] + 1 if answer.error is not None and is_slow else 0
+        self._timeouts[place] = self._timeouts[place] + 1 if answer.is_timeout else 0
         if answer.is_good:
-            self.progress_s = now_s
+            self.progress_s = self._clients.now_s()
             self._last_servers[duty.kind] = answer.node
 
     async def _reconnect_if_due(self, thread: int, is_due: bool) -> None:

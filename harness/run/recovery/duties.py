@@ -60,6 +60,8 @@ class Answer(Struct, frozen=True):
     """The kind of operation that had the error. It is not that of the duty if it only prepared the key."""
     content: object = None
     missing: Missing | None = None
+    is_timeout: bool = False
+    """Whether the error has taken long to come. Clients have timeouts of their own, with any message."""
     is_last_try: bool = False
     """Whether the duty's time was up, and nothing else ran."""
 

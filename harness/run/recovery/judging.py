@@ -6,7 +6,7 @@ A duty has failed if it is still open after its last tries. Of several duties th
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from functools import partial
 from itertools import pairwise
 
@@ -32,6 +32,7 @@ from splitbrain.harness.checks.obligations import (
     Evidence,
     Obligation,
 )
+from splitbrain.harness.checks.successes import blur_error
 from splitbrain.harness.checks.topology import Topology
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.duties import (
@@ -66,6 +67,8 @@ class Terms(Struct, frozen=True, kw_only=True):
     """Whether the check of the history reports an update that the last read of a key lacks."""
     last_write_wins: bool = False
     """Whether the adapter promises that no write loses to an earlier write."""
+    usual_errors: Set[str] = frozenset()
+    """The errors before the first fault, as `blur_error` returns them."""
     recent_s: float
     """A replica whose answers have changed this shortly before its last try may only be slow."""
     name_key: Callable[[Key], str]
@@ -239,31 +242,35 @@ def _list_met(answers: Answers) -> Iterator[Obligation]:
 # -- staying up
 
 
-def measure_uptime_s(answers: Answers) -> float:
+def measure_uptime_s(answers: Answers, terms: Terms) -> float:
     """Return for how long the cluster has served the duties of the topic `STEADY` since its last outage."""
     beats = [own for duty, own in answers.items() if duty.topic == STEADY and own]
     uptime_s = 0.0
     for earlier, beat in pairwise(beats):
-        # The time between the tries of one beat is spent on a request that has failed.
-        uptime_s = 0 if _shows_outage(beat) else uptime_s + beat[0].asked_s - earlier[-1].asked_s
+        # Even the last try of an outage may have waited for the cluster to come back.
+        if _shows_outage(earlier, terms) or _shows_outage(beat, terms):
+            uptime_s = 0
+        else:
+            uptime_s += beat[0].asked_s - earlier[-1].asked_s
     return uptime_s
 
 
-def _shows_outage(answers: Sequence[Answer]) -> bool:
-    """Return whether a request has failed for long. Its slowest try may have been lost, and so does not count."""
-    durations_s = sorted(later.asked_s - earlier.asked_s for earlier, later in pairwise(answers))
-    return answers[-1].error is not None or sum(durations_s[:-1]) >= _OUTAGE_S
+def _shows_outage(answers: Sequence[Answer], terms: Terms) -> bool:
+    """Return whether a request has failed for long. One try is free if the fresh cluster had the same error."""
+    tries = [(later.asked_s - earlier.asked_s, blur_error(earlier.error)) for earlier, later in pairwise(answers)]
+    free_s = max((duration_s for duration_s, error in tries if error in terms.usual_errors), default=0)
+    return answers[-1].error is not None or answers[-1].asked_s - answers[0].asked_s - free_s >= _OUTAGE_S
 
 
-def list_outages(answers: Answers) -> list[Sequence[Answer]]:
-    return [own for duty, own in answers.items() if duty.topic == STEADY and own and _shows_outage(own)]
+def list_outages(answers: Answers, terms: Terms) -> list[Sequence[Answer]]:
+    return [own for duty, own in answers.items() if duty.topic == STEADY and own and _shows_outage(own, terms)]
 
 
 def judge_uptime(answers: Answers, terms: Terms) -> Obligation:
     """Return whether the cluster has stayed up in the end."""
-    if measure_uptime_s(answers) >= STEADY_S:
+    if measure_uptime_s(answers, terms) >= STEADY_S:
         return Obligation(topic=STEADY, outcome=MET)
-    outages = list_outages(answers)
+    outages = list_outages(answers, terms)
     refusals = [answer for own in outages for answer in own if answer.error not in (None, NOT_ASKED)]
     problem = f"it does not stay up: it had {len(outages)} outages, and never served for {STEADY_S:g} s between them"
     evidence = terms.gather(None, refusals)

@@ -49,6 +49,12 @@ class Planner(Struct, frozen=True, kw_only=True):
         """The kinds of update that have worked. The first stores data."""
         return [kind for kind in self.workload.list_update_kinds() if kind in self.successes.kinds]
 
+    @property
+    def places_keys(self) -> bool:
+        """Whether a key has several readers, but not all nodes."""
+        row = self.topology.rows.get(self.workload.look_kind)
+        return row is not None and row.serves in GROUPS
+
     def list_owing(self, kind: str, key: Key, is_new: bool = False) -> list[Node]:
         """Return the nodes that must serve the kind on this very key. A key `is_new` if it is created again."""
         row = self.topology.rows.get(kind)
@@ -102,18 +108,23 @@ class Planner(Struct, frozen=True, kw_only=True):
                 duties += self.look(key, follows_update=True, is_new=True), self.update(OLD_KEY, key, is_new=True)
         return sorted(duties, key=lambda duty: duty.keys[0] in updated)  # one key may have many sizes
 
+    def list_readers(self, keys: Sequence[Key], so_far: Answers) -> list[Duty]:
+        """Let each node that shares the reads serve one of the keys."""
+        return self.list_presence([self.workload.look_kind], keys, so_far, has_old=True)
+
     def list_replicas(self, new_keys: Sequence[Key]) -> list[Duty]:
-        """Let the new keys, and those of the calm, have as many readers as in the calm, whichever nodes these are."""
-        kind = self.workload.look_kind
-        row = self.topology.rows.get(kind)
-        if row is None or row.serves not in GROUPS or self.workload.read_kind is None:
+        """Let the keys of the calm keep their number of readers. New keys need it too, if it was the same for all."""
+        if not self.places_keys:
             return []
-        counts = [len(servers[kind]) for servers in self.successes.calm_servers.values() if kind in servers]
+        kind = self.workload.look_kind
+        row = self.topology.rows[kind]
+        counts = {len(servers[kind]) for servers in self.successes.calm_servers.values() if kind in servers}
         count = min(counts, default=0) - len(set(row.nodes).difference(self._list_sharing(kind)))
         if count < 2:
             return []
-        # A fixed group owes the keys of the calm anyway.
-        keys = [*new_keys, *self.successes.calm_servers] if row.serves == SOME else new_keys
+        keys = [*new_keys] if len(counts) == 1 else []
+        if row.serves == SOME:  # a fixed group owes the keys of the calm anyway
+            keys += self.successes.calm_servers
         return [Duty(ONE_NODE, Action.PEEK, kind, (key,), self.nodes, min_servers=count) for key in keys]
 
     def list_groups(self) -> list[Duty]:

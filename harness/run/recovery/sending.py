@@ -45,7 +45,9 @@ class Sender:
         except NoSuccess as failure:
             # After a mismatch the node has made its comparison, and the check of the history judges the result.
             if failure.completion.error != "mismatch":
-                return Answer(*asked, str(failure), probe.last_kind)
+                waited_s = self.subject.clients.now_s() - probe.began_s - probe.paused_s
+                is_slow = waited_s >= self.subject.test.operation_timeout_s / 2
+                return Answer(*asked, str(failure), probe.last_kind, is_timeout=is_slow)
             content = missing = None
         return Answer(*asked, content=content, missing=missing)
 
@@ -123,6 +125,7 @@ class _Probe:
         self.thread_count = subject.test.concurrency
         self.node = subject.test.find_node(thread)
         self.began_s = subject.clients.now_s()
+        self.paused_s = 0.0
         self._sender = sender
         self._subject = subject
         self._size = duty.size
@@ -133,6 +136,7 @@ class _Probe:
     async def perform(self, operation: Template) -> Event:
         if self._has_just_updated and self._pause_s:
             await self._subject.cluster.environment.sleep(self._pause_s)
+            self.paused_s += self._pause_s
         self.last_kind = self._subject.audited.find_kind(operation)
         if self.last_kind == self.kind:
             return await self._perform_at(self.node, operation)

@@ -59,6 +59,17 @@ def test_what_no_longer_works_is_invalid(run, rules, workload, topic):
     assert (done.verdict, list_failures(done)[0].topic) == ("invalid", topic)
 
 
+@pytest.mark.slow
+def test_an_outage_may_cost_only_one_request(run):
+    done = run("mostly-hanging", options={"operation_timeout": 2}, recovery_timeout_s=30)
+    assert (done.verdict, [each.topic for each in list_failures(done)]) == ("invalid", [STEADY])
+
+
+@pytest.mark.slow
+def test_a_cluster_that_has_always_lost_requests_stays_up(run):
+    assert_plainly_valid(run("lossy", options={"operation_timeout": 2}, recovery_timeout_s=30))
+
+
 def test_a_log_may_have_separate_writers_and_readers(run):
     done = run("chain", "log")
     assert_plainly_valid(done)
@@ -84,6 +95,12 @@ def test_a_witness_owes_nothing_and_excuses_no_replica(run, serves):
 def test_a_new_key_needs_as_many_replicas_as_before(run):
     failure, *_ = list_failures(run("witness+new-keys-at-one"))
     assert (failure.topic, failure.kind) == (ONE_NODE, "read")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rules", ["witness+placed-while-late", "uneven-replicas"])
+def test_a_correct_store_may_give_some_keys_fewer_replicas(run, rules):
+    assert_plainly_valid(run(rules))
 
 
 @pytest.mark.slow

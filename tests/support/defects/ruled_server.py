@@ -12,7 +12,7 @@ import threading
 import time
 
 data, updated_s, lock = {}, {}, threading.Lock()
-state = {"began_s": time.monotonic(), "restart_s": None, "old": set()}
+state = {"began_s": time.monotonic(), "restart_s": None, "old": set(), "early": set(), "count": 0}
 
 
 def list_keys(f, args, is_written=False):
@@ -47,6 +47,15 @@ def is_refused(rule, node, f, args):
             return keys[0] in data and node not in holders
         case "new-keys-at-one":
             return is_broken and node == "n2" and keys[0] not in state["old"]
+        case "placed-while-late":
+            if is_broken and time.monotonic() - state["restart_s"] < 4:
+                state["early"].update(set(written) - set(data))
+                return node == "n2"
+            return node == "n2" and keys[0] in state["early"]
+        case "uneven-replicas":
+            first_key = min(data, default=0)
+            count = 1 if is_broken and keys[0] not in state["old"] else 2 + (keys[0] - first_key) % 2
+            return int(node[1]) > count
         case "hot-key":
             return any(time.monotonic() < updated_s.get(key, -1) + 1 for key in written)
         case "witness":
@@ -54,6 +63,19 @@ def is_refused(rule, node, f, args):
         case "late" | "very-late":
             return node == "n2" and time.monotonic() - state["began_s"] < {"late": 4, "very-late": 12}[rule]
     return False
+
+
+def find_delay_s(rules):
+    state["count"] += 1
+    phase_s = None if state["restart_s"] is None else (time.monotonic() - state["restart_s"]) % 4
+    match rules:
+        case "slow":
+            return 1.2
+        case "mostly-hanging" if phase_s is not None and phase_s > 1:
+            return 4 - phase_s
+        case "lossy" if state["count"] % 12 == 0:
+            return 10
+    return 0
 
 
 def execute(rules, f, key=None, first=None, second=None):
@@ -101,8 +123,8 @@ def answer(rules, node, f, args):
 def main(me, primary, port, rules):
     def serve(node, f, args):
         if me == "n1":
-            if "slow" in rules:
-                time.sleep(1.2)
+            if f != "restart":
+                time.sleep(find_delay_s(rules))
             return answer(rules.split("+"), node, f, args)
         with socket.create_connection((primary, int(port)), 2) as link:
             link.sendall(json.dumps([node, f, args]).encode() + b"\n")
