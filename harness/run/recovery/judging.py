@@ -196,7 +196,7 @@ def _describe_lag(duty: Duty, nodes: Sequence[Node], answers: Answers, terms: Te
     evidence = replace(terms.gather(key, ()), node=nodes[0])
     fail = partial(Obligation, topic=CATCH_UP, outcome=FAILED, nodes=(*nodes,), evidence=evidence)
     if _is_catching_up(nodes, answers, terms):
-        problem = f"{names} was still catching up at the recovery timeout"
+        problem = f"{names} {'was' if len(nodes) == 1 else 'were'} still catching up at the recovery timeout"
         return fail(problem=problem, advice="raise `recovery_timeout_s` or --recovery-timeout", if_failed="unknown")
     if last.missing is None:
         return fail(problem=f"the replicas still differ on {terms.name_key(key)}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Sequence
-from itertools import cycle
+from itertools import chain, cycle
 from random import Random
 
 from msgspec import Struct, field
@@ -25,6 +25,19 @@ from splitbrain.harness.checks.topology import ALL, FIXED, GROUPS, ONE, SOME, To
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.recovery.duties import Action, Answers, Duty, list_servers
 from splitbrain.harness.workloads.auditable import Auditable, LargeUpdate
+
+_BATCH_KEYS = 250
+_SPREAD_KEYS = 50
+
+
+def split_into_batches(keys: Sequence[Key]) -> list[list[Key]]:
+    """Return the keys, which are given from old to new, in the batches in which they are looked at."""
+    # Faults harm the newest keys, and compaction the oldest. So a lack of time leaves out those in between.
+    from_both_ends = chain.from_iterable(zip(reversed(keys), keys, strict=True))
+    # The first batch has keys of every age, since any of them may show that a lagging replica makes progress.
+    spread = keys[:: len(keys) // _SPREAD_KEYS] if len(keys) > _BATCH_KEYS else ()
+    ordered = list(dict.fromkeys([*spread, *from_both_ends]))
+    return [ordered[first : first + _BATCH_KEYS] for first in range(0, len(ordered), _BATCH_KEYS)]
 
 
 class Planner(Struct, frozen=True, kw_only=True):

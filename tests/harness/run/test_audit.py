@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.checks.audit import summarize_audit
+from splitbrain.harness.checks.exercised import SILENT
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -218,6 +219,14 @@ def test_a_node_without_clients_is_unconfirmed(run_store):
     assert not run.results.audit.keys_by_node.get("n3")
     assert any("n3" in entry for entry in run.results.audit.unconfirmed)
     assert "audit" in run.results.warnings
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("concurrency", "may_be_damage"), [("2", True), ("3", False)])
+def test_the_silence_of_a_node_may_mean_damage_only_if_nobody_asked_it(run_store, concurrency, may_be_damage):
+    run = run_store(roles="witness", concurrency=concurrency, rate=20, scenario=restart("n3"))
+    [warning] = [each for each in run.results.warning_details if each.name == SILENT]
+    assert warning.may_be_damage == may_be_damage
 
 
 def test_a_custom_workload_keeps_its_operations_and_is_unconfirmed(run_store, tmp_path):

@@ -1,5 +1,7 @@
 """When a duty is met, and what the judge makes of the answers."""
 
+from itertools import chain, pairwise
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -10,6 +12,7 @@ from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, R
 from splitbrain.harness.checks.topology import ALL, Row, Topology
 from splitbrain.harness.run.recovery.duties import Action, Answer, Duty, list_pending
 from splitbrain.harness.run.recovery.judging import Terms, judge, measure_uptime_s
+from splitbrain.harness.run.recovery.planning import split_into_batches
 from splitbrain.harness.workloads.auditable import Missing
 
 NODES = ("n1", "n2")
@@ -57,6 +60,15 @@ def test_any_nodes_may_be_the_replicas_of_a_key():
     answers = [answer("n1"), answer("n2", error="no")]
     assert list_pending(duty, answers) == ["n2", "n3"]
     assert not list_pending(duty, [*answers, answer("n3")])
+
+
+@given(st.integers(1, 5000))
+def test_every_key_is_in_one_batch_and_the_first_has_keys_of_every_age(count):
+    batches = split_into_batches(range(count))
+    assert sorted(chain(*batches)) == list(range(count))
+    first = sorted(batches[0])
+    assert (first[0], first[-1]) == (0, count - 1)
+    assert all(newer - older <= max(count / 20, 1) for older, newer in pairwise(first))
 
 
 def list_failures(answers):

@@ -11,6 +11,7 @@ import pytest
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
 from splitbrain.harness.checks.obligations import CATCH_UP, EVERY_KEY, FAILED, NEW_KEY, OLD_KEY, ONE_NODE, READS, SIZE
 from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.run.recovery.clock import LAST_TRIES_S
 from support.defects.shaped_cases import Case, play
 from support.defects.shaped_rules import COMMON_ERROR, MAX_KEYS, NODES, VICTIM
 from support.plugins.sweeps import sweep
@@ -356,6 +357,14 @@ def test_a_replica_must_read_the_keys_of_a_workload_with_streams(run_store, work
     outcome = run_store(f"{workload}/any/unreadable-at-one")
     assert outcome.run.verdict == "invalid", outcome
     assert find_failure(outcome, READS).nodes == (VICTIM,)
+
+
+@pytest.mark.slow
+def test_keys_that_fail_alike_do_not_each_get_last_tries(run_store):
+    outcome = run_store("register/any/unreadable-at-one preload=200")
+    broken = {access.key for access in outcome.struck["unreadable-at-one"]}
+    assert outcome.run.verdict == "invalid", outcome
+    assert outcome.run.events[-1].time / 1e9 < len(broken) * LAST_TRIES_S
 
 
 def test_a_deaf_node_has_one_signature_for_all_kinds_of_operation(run_store):
