@@ -180,6 +180,7 @@ class Planner(Struct, frozen=True, kw_only=True):
         return tuple(sorted(keys, key=lambda key: node not in calm.get(key, {}).get(kind, ())))
 
     def list_beat(self, key: Key) -> list[Duty]:
-        """Return an update and a look, which show that the cluster is up."""
-        duties = [Duty(STEADY, Action.UPDATE, kind, (key,), self.nodes) for kind in self.update_kinds[:1]]
-        return [*duties, Duty(STEADY, Action.PEEK, self.workload.look_kind, (key,), self.readers)]
+        """Return an update and a look, which show that the cluster is up. The nodes that owe them take turns."""
+        kind = self.workload.look_kind
+        look = Duty(STEADY, Action.PEEK, kind, (key,), self.readers, self._draw(kind, self.list_owing(kind, key)))
+        return [self.update(STEADY, key), look] if self.update_kinds else [look]

@@ -60,8 +60,9 @@ def test_what_no_longer_works_is_invalid(run, rules, workload, topic):
 
 
 @pytest.mark.slow
-def test_an_outage_may_cost_only_one_request(run):
-    done = run("mostly-hanging", options={"operation_timeout": 2}, recovery_timeout_s=30)
+@pytest.mark.parametrize("rules", ["mostly-hanging", "mostly-down-at-one"])
+def test_an_outage_may_cost_only_one_request_or_hit_only_one_node(run, rules):
+    done = run(rules, options={"operation_timeout": 2}, recovery_timeout_s=60)
     assert (done.verdict, [each.topic for each in list_failures(done)]) == ("invalid", [STEADY])
 
 

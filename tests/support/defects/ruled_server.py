@@ -30,6 +30,8 @@ def is_refused(rule, node, f, args):
     match rule:
         case "mostly-down":
             return is_broken and (time.monotonic() - state["restart_s"]) % 5 > 1
+        case "mostly-down-at-one":
+            return node == "n2" and is_refused("mostly-down", node, f, args)
         case "cross-shard":
             return is_broken and len({key % 2 for key in written}) > 1
         case "mixed":
