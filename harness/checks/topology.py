@@ -98,7 +98,7 @@ def describe_topology(topology: Topology) -> list[str]:
 def _name_servers(row: Row) -> str:
     group = ", ".join(row.nodes)
     names = {ONE: "one node at a time", SOME: f"some of {group}", FIXED: f"the fixed group {group}", ALL: "all nodes"}
-    return f"{names[row.serves] if group else 'no node'} served"
+    return f"{names[row.serves] if group else 'no node'} {'must serve' if row.is_declared else 'served'}"
 
 
 def format_declaration(topology: Topology) -> str:

@@ -34,7 +34,8 @@ def report_silent_nodes(subject: Subject, since_ns: int, absent: Collection[Node
     silent = sorted((unanswered | never_asked).difference(absent))
     if not silent:
         return Findings()
-    message = f"no client of {', '.join(silent)} succeeded after the faults, so recovery is not confirmed"
-    advice = "define `status` to tell a follower from a broken node"
     is_audited = has_audit and never_asked.isdisjoint(silent)
+    consequence = "and none had to, so only an open port was tested" if is_audited else "so recovery is not confirmed"
+    message = f"no client of {', '.join(silent)} succeeded after the faults, {consequence}"
+    advice = "define `status` to tell a follower from a broken node"
     return Findings(gaps=(Gap(Effect.WARN, SILENT, message, advice, may_be_damage=not is_audited),))

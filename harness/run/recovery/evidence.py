@@ -37,11 +37,17 @@ def gather_for_key(subject: Subject, key: Key, refusals: Sequence[Refusal]) -> E
 def gather_for_answers(subject: Subject, key: Key, answers: Sequence[Answer]) -> Evidence:
     """Return the evidence that these answers refuse the key or, without a key, that their nodes do not serve."""
     refusals = [Refusal(answer.node, str(answer.error)) for answer in answers]
-    if key is not None or not refusals:
+    if not refusals:
         return gather_for_key(subject, key, refusals)
-    nodes = {refusal.node for refusal in refusals}
-    updates = [update for update in _list_updates(subject) if subject.test.find_node(update.process) in nodes]
-    return _build_evidence(subject, None, updates, refusals)
+    # The audit goes on after a failure, but a later update does not explain it.
+    last_s = max(answer.asked_s for answer in answers)
+    earlier = (update for update in _list_updates(subject) if update.time / 1e9 <= last_s)
+    if key is None:
+        nodes = {refusal.node for refusal in refusals}
+        updates = [update for update in earlier if subject.test.find_node(update.process) in nodes]
+    else:
+        updates = [update for update in earlier if key in _find_keys(subject, update)]
+    return _build_evidence(subject, key, updates, refusals)
 
 
 def list_refusals(subject: Subject, key: Key, first_index: int) -> list[Refusal]:

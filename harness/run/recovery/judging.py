@@ -121,6 +121,8 @@ def _describe_failure(duty: Duty, answers: Answers, terms: Terms) -> Obligation:
     if is_served_elsewhere:
         refusals = [answer for answer in refusals if answer.node in nodes]
     evidence = terms.gather(duty.keys[0] if len(duty.keys) == 1 else None, refusals)
+    if duty.group is not None:
+        evidence = replace(evidence, last_update="")  # it may have had other keys
     failure = Obligation(topic=duty.topic, outcome=FAILED, kind=duty.kind, nodes=(*nodes,), evidence=evidence)
     if is_served_elsewhere:
         return _blame_nodes(failure, duty, answers, terms)
@@ -180,7 +182,7 @@ def _blame_cluster(failure: Obligation, duty: Duty, kind: str, answers: Answers,
 
 def _name_request(duty: Duty, kind: str, terms: Terms) -> str:
     if duty.group is not None:
-        return f"{kind} on {' and '.join(map(format_key, duty.group.keys))} together"
+        return f"{kind} on keys {' and '.join(map(format_key, duty.group.keys))} together"
     if len(duty.keys) > 1:
         return kind
     size = "" if duty.size is None else f" of {duty.size} bytes"
