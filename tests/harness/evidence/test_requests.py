@@ -48,7 +48,7 @@ def test_what_is_named_and_cannot_happen_is_refused(simulated, nemesis, name):
     [
         ("explore,clock", "1..1", ["coverage of faults"]),
         ("explore:nested:mix", "1..1", ["coverage of profiles"]),
-        ("explore:nested:mix,clock", "1..2", []),
+        ("explore:nested:mix,clock", "3..4", []),
     ],
 )
 def test_the_gate_fails_if_no_seed_had_what_is_named(splitbrain, nemesis, seeds, unmet):
