@@ -61,7 +61,7 @@ class Answer(Struct, frozen=True):
     content: object = None
     missing: Missing | None = None
     is_timeout: bool = False
-    """Whether the error has taken long to come. Clients have timeouts of their own, with any message."""
+    """Whether the error has taken long to come. A client may time out by itself, with any message."""
     is_last_try: bool = False
     """Whether the duty's time was up, and nothing else ran."""
 

@@ -39,7 +39,7 @@ def gather_for_answers(subject: Subject, key: Key, answers: Sequence[Answer]) ->
     refusals = [Refusal(answer.node, str(answer.error)) for answer in answers]
     if not refusals:
         return gather_for_key(subject, key, refusals)
-    # The audit goes on after a failure, but a later update does not explain it.
+    # The audit continues after a failure, but a later update does not explain it.
     last_s = max(answer.asked_s for answer in answers)
     earlier = (update for update in _list_updates(subject) if update.time / 1e9 <= last_s)
     if key is None:
