@@ -116,7 +116,7 @@ def _describe_failure(duty: Duty, answers: Answers, terms: Terms) -> Obligation:
         return _describe_lag(duty, behind, answers, terms)
 
     nodes = list_pending(duty, own)
-    refusals = [answer for answer in own if answer.error not in (None, NOT_ASKED)]
+    refusals = _list_refusals(own)
     is_served_elsewhere = bool(list_servers(own)) or (duty.topic == ONE_NODE and _is_served(duty.kind, answers))
     if is_served_elsewhere:
         refusals = [answer for answer in refusals if answer.node in nodes]
@@ -132,6 +132,10 @@ def _describe_failure(duty: Duty, answers: Answers, terms: Terms) -> Obligation:
     kinds = [answer.refused_kind for answer in refusals]
     kind = duty.kind if duty.kind in kinds or not kinds else kinds[-1]
     return _blame_cluster(failure, duty, kind, answers, terms)
+
+
+def _list_refusals(answers: Sequence[Answer]) -> list[Answer]:
+    return [answer for answer in answers if answer.error not in (None, NOT_ASKED)]
 
 
 def _is_served(kind: str, answers: Answers) -> bool:
@@ -158,7 +162,10 @@ def _blame_nodes(failure: Obligation, duty: Duty, answers: Answers, terms: Terms
         problem = f"only {servers} can read {terms.name_key(duty.keys[0])}, and not {duty.min_servers} nodes"
         return replace(failure, nodes=(), problem=problem, rule="a key has too few replicas")
     if not any(list_servers(own).intersection(failure.nodes) for own in answers.values()):
-        return replace(failure, problem=f"the clients of {names} no longer succeed", rule=DEAF_NODE_RULE)
+        # The key of the duty is an accident, so the evidence is that of the nodes.
+        evidence = terms.gather(None, [each for each in _list_refusals(answers[duty]) if each.node in failure.nodes])
+        problem = f"the clients of {names} no longer succeed"
+        return replace(failure, problem=problem, rule=DEAF_NODE_RULE, evidence=evidence)
     problem = f"{names} no longer serves {_name_request(duty, duty.kind, terms)}"
     if duty.topic == EVERY_KEY:
         return replace(failure, topic=READS, problem=problem, rule="a node no longer serves a key")
@@ -273,7 +280,7 @@ def judge_uptime(answers: Answers, terms: Terms) -> Obligation:
     if measure_uptime_s(answers, terms) >= STEADY_S:
         return Obligation(topic=STEADY, outcome=MET)
     outages = list_outages(answers, terms)
-    refusals = [answer for own in outages for answer in own if answer.error not in (None, NOT_ASKED)]
+    refusals = [answer for own in outages for answer in _list_refusals(own)]
     problem = f"it does not stay up: it had {len(outages)} outages, and never served for {STEADY_S:g} s between them"
     evidence = terms.gather(None, refusals)
     return Obligation(topic=STEADY, outcome=FAILED, problem=problem, rule="it does not stay up", evidence=evidence)
