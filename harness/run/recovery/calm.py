@@ -14,7 +14,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.obligations import EVERY_KEY, NEW_KEY, ONE_NODE, SEVERAL_KEYS, SIZE
+from splitbrain.harness.checks.obligations import EVERY_KEY, NEW_KEY, OLD_KEY, ONE_NODE, SEVERAL_KEYS, SIZE
 from splitbrain.harness.checks.topology import ALL, ONE, Row, Serving, Topology, learn_row, list_members
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
@@ -24,11 +24,11 @@ from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.safety.escape import short
 
 _QUIET_S = 0.5
-"""Refused requests are repeated until nothing has succeeded for this long."""
+"""At first, refused requests are repeated until nothing has succeeded for this long."""
 _LATE_S = 10.0
 """How long a node that serves nothing is asked again. It may be late, or behind a circuit breaker that is open."""
-_TURN_PAUSES_S = (0, 0.15, 0.4)
-"""Turns are repeated more slowly, since a rate limit or a conflict may have refused one."""
+_TURN_PAUSE_SHARES = (0, 0.3, 1.2)
+"""The pauses between turns, as shares of the quiet time. A rate limit or a conflict may refuse quick turns."""
 
 
 async def learn_topology(subject: Subject) -> Topology:
@@ -37,6 +37,8 @@ async def learn_topology(subject: Subject) -> Topology:
         calm = _Calm(subject)
         await calm.store_keys()
         answers = await calm.survey()
+        if await calm.was_too_hasty(answers):
+            answers = await calm.survey()
         topology = await calm.conclude(answers)
         while await calm.finds_late_node(topology):
             answers = await calm.survey()
@@ -78,7 +80,9 @@ class _Calm:
         self._nodes = tuple(subject.test.client_nodes)
         self._keys: list[Key] = []
         self._asker = self._create_asker()
+        self._quiet_s = _QUIET_S
         now_s = subject.clients.now_s()
+        self._stored_s = now_s
         self._late_until_s = now_s + _LATE_S
         self._startup_until_s = now_s + subject.test.timeouts.startup_timeout
 
@@ -89,7 +93,7 @@ class _Calm:
         asker = self._asker
 
         def find_limit_s(duty: Duty, first_try_s: float) -> float:
-            return max(until_s, asker.progress_s + _QUIET_S)
+            return max(until_s, asker.progress_s + self._quiet_s)
 
         # Followers refuse for good, so the pauses double.
         await asker.ask(duties, Patience(find_limit_s, last_tries_s=0, pause_share=1))
@@ -103,6 +107,7 @@ class _Calm:
         first = await self._ask(duties[:1], self._startup_until_s if is_declared else self._late_until_s)
         answers = {**first, **await self._ask(duties[1:])}
         self._keys = [duty.keys[0] for duty, own in answers.items() if list_servers(own)]
+        self._stored_s = self._asker.progress_s
         if is_declared and duties and not self._keys:
             raise self._describe_unmet(duties[0], answers)
         # Nodes that did not answer before the cluster had formed do not hang.
@@ -161,6 +166,23 @@ class _Calm:
         advice = "correct `serves`, or raise `startup_timeout_s`"
         return EnvironmentFailure(f"the cluster does not meet `serves`: {problem} ({short(str(errors[-1]))}); {advice}")
 
+    async def was_too_hasty(self, survey: Answers) -> bool:
+        """Return whether the keys, which have refused every update in the survey, accept one after all.
+
+        A key may need a rest between its updates. So from now on, each request gets as long as this one has needed.
+        """
+        kind = self._workload.list_update_kinds()[0]
+        updates = [own for duty, own in survey.items() if duty.topic == EVERY_KEY and duty.kind == kind]
+        if not updates or any(map(list_servers, updates)):
+            return False
+        duty = Duty(OLD_KEY, Action.UPDATE, kind, (self._keys[-1],), self._nodes)
+        self._asker = self._create_asker()
+        answers = await self._ask([duty], self._late_until_s)
+        if not list_servers(answers[duty]):
+            return False
+        self._quiet_s += self._asker.progress_s - self._stored_s
+        return True
+
     async def conclude(self, answers: Answers) -> Topology:
         declared = read_declared(self._subject)
         by_kind = defaultdict[str, dict[Duty, Set[Node]]](dict)
@@ -184,9 +206,9 @@ class _Calm:
         nodes = [node for node in self._nodes if node in servers]
         if len(nodes) < 2:
             return False
-        for pause_s in _TURN_PAUSES_S:
+        for share in _TURN_PAUSE_SHARES:
             for node in 2 * nodes:
-                await self._subject.cluster.environment.sleep(pause_s)
+                await self._subject.cluster.environment.sleep(share * self._quiet_s)
                 turn = replace(duty, nodes=(node,), owing=())
                 await self._asker.ask([turn], ONE_TRY)
                 if not list_servers(self._asker.answers[turn]):
