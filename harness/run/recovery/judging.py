@@ -67,8 +67,8 @@ class Terms(Struct, frozen=True, kw_only=True):
     """Whether the check of the history reports an update that the last read of a key lacks."""
     last_write_wins: bool = False
     """Whether the adapter promises that no write loses to an earlier write."""
-    usual_errors: Set[str] = frozenset()
-    """The errors before the first fault, as `blur_error` returns them."""
+    loss_errors: Set[str] = frozenset()
+    """The errors with which the fresh cluster has lost requests, as `blur_error` returns them."""
     recent_s: float
     """A replica whose answers have changed this shortly before its last try may only be slow."""
     name_key: Callable[[Key], str]
@@ -117,7 +117,8 @@ def _describe_failure(duty: Duty, answers: Answers, terms: Terms) -> Obligation:
 
     nodes = list_pending(duty, own)
     refusals = _list_refusals(own)
-    is_served_elsewhere = bool(list_servers(own)) or (duty.topic == ONE_NODE and _is_served(duty.kind, answers))
+    is_about_node = duty.topic == ONE_NODE or (bool(duty.owing) and len(duty.keys) > 1)
+    is_served_elsewhere = bool(list_servers(own)) or (is_about_node and _is_served(duty.kind, answers))
     if is_served_elsewhere:
         refusals = [answer for answer in refusals if answer.node in nodes]
     evidence = terms.gather(duty.keys[0] if len(duty.keys) == 1 else None, refusals)
@@ -150,12 +151,7 @@ def _list_unserved(answers: Answers) -> list[Key]:
 def _blame_nodes(failure: Obligation, duty: Duty, answers: Answers, terms: Terms) -> Obligation:
     """Return the failure of nodes that owe what another node serves."""
     names = ", ".join(failure.nodes)
-    row = terms.topology.rows[duty.kind]
-    advice = "if a node may refuse clients after a fault, set `may_rejoin_as_standby = True`"
-    if not row.is_declared:
-        learned = f'this rests on `serves = "{row.serves}"`, which was learned for {duty.kind} before the faults'
-        advice = f"{learned}; declare `serves` if that is wrong, or {advice}"
-    failure = replace(failure, topic=ONE_NODE, advice=advice)
+    failure = replace(failure, topic=ONE_NODE, advice=_advise_on_row(duty.kind, terms))
 
     servers = ", ".join(sorted(list_servers(answers[duty])))
     if servers and duty.min_servers > 1:
@@ -170,6 +166,15 @@ def _blame_nodes(failure: Obligation, duty: Duty, answers: Answers, terms: Terms
     if duty.topic == EVERY_KEY:
         return replace(failure, topic=READS, problem=problem, rule="a node no longer serves a key")
     return replace(failure, problem=problem, rule=f"{duty.kind} no longer succeeds at a node")
+
+
+def _advise_on_row(kind: str, terms: Terms) -> str:
+    row = terms.topology.rows[kind]
+    advice = "if a node may refuse clients after a fault, set `may_rejoin_as_standby = True`"
+    if row.is_declared:
+        return advice
+    learned = f'this rests on `serves = "{row.serves}"`, which was learned for {kind} before the faults'
+    return f"{learned}; declare `serves` if that is wrong, or {advice}"
 
 
 def _blame_cluster(failure: Obligation, duty: Duty, kind: str, answers: Answers, terms: Terms) -> Obligation:
@@ -265,14 +270,14 @@ def measure_uptime_s(answers: Answers, terms: Terms) -> float:
 
 
 def _shows_outage(answers: Sequence[Answer], terms: Terms) -> bool:
-    """Return whether a request has failed for long. One try is free if the fresh cluster had the same error."""
+    """Return whether a request has failed for long. One try is free if the fresh cluster has lost one that way."""
     tries = [(later.asked_s - earlier.asked_s, blur_error(earlier.error)) for earlier, later in pairwise(answers)]
-    free_s = max((duration_s for duration_s, error in tries if error in terms.usual_errors), default=0)
+    free_s = max((duration_s for duration_s, error in tries if error in terms.loss_errors), default=0)
     return answers[-1].error is not None or answers[-1].asked_s - answers[0].asked_s - free_s >= _OUTAGE_S
 
 
-def list_outages(answers: Answers, terms: Terms) -> list[Sequence[Answer]]:
-    return [own for duty, own in answers.items() if duty.topic == STEADY and own and _shows_outage(own, terms)]
+def list_outages(answers: Answers, terms: Terms) -> list[Duty]:
+    return [duty for duty, own in answers.items() if duty.topic == STEADY and own and _shows_outage(own, terms)]
 
 
 def judge_uptime(answers: Answers, terms: Terms) -> Obligation:
@@ -280,7 +285,9 @@ def judge_uptime(answers: Answers, terms: Terms) -> Obligation:
     if measure_uptime_s(answers, terms) >= STEADY_S:
         return Obligation(topic=STEADY, outcome=MET)
     outages = list_outages(answers, terms)
-    refusals = [answer for own in outages for answer in _list_refusals(own)]
+    refusals = [answer for duty in outages for answer in _list_refusals(answers[duty])]
     problem = f"it does not stay up: it had {len(outages)} outages, and never served for {STEADY_S:g} s between them"
     evidence = terms.gather(None, refusals)
-    return Obligation(topic=STEADY, outcome=FAILED, problem=problem, rule="it does not stay up", evidence=evidence)
+    failure = Obligation(topic=STEADY, outcome=FAILED, problem=problem, rule="it does not stay up", evidence=evidence)
+    owed = [duty for duty in outages if duty.owing]
+    return replace(failure, advice=_advise_on_row(owed[0].kind, terms)) if owed and owed == outages else failure

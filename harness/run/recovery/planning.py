@@ -159,7 +159,7 @@ class Planner(Struct, frozen=True, kw_only=True):
         served = {(duty.kind, node) for duty, answers in so_far.items() for node in list_servers(answers)}
         duties = []
         for kind in kinds:
-            action = Action.UPDATE if kind in self.workload.list_update_kinds() else Action.PEEK
+            action = self._choose_action(kind)
             nodes = self._list_sharing(kind) if has_old else self.list_owing(kind, None, is_new=True)
             for node in [node for node in nodes if (kind, node) not in served]:
                 choices = self._order_for(node, kind, keys)
@@ -167,6 +167,9 @@ class Planner(Struct, frozen=True, kw_only=True):
             if not nodes and all((kind, node) not in served for node in self.nodes):
                 duties.append(Duty(ANY_NODE, action, kind, (*keys,), self.nodes))
         return duties
+
+    def _choose_action(self, kind: str) -> Action:
+        return Action.UPDATE if kind in self.workload.list_update_kinds() else Action.PEEK
 
     def _list_sharing(self, kind: str) -> list[Node]:
         row = self.topology.rows.get(kind)
@@ -184,3 +187,21 @@ class Planner(Struct, frozen=True, kw_only=True):
         kind = self.workload.look_kind
         look = Duty(STEADY, Action.PEEK, kind, (key,), self.readers, self._draw(kind, self.list_owing(kind, key)))
         return [self.update(STEADY, key), look] if self.update_kinds else [look]
+
+    def list_member_beats(self, keys: Sequence[Key], so_far: Answers) -> list[Duty]:
+        """Return an update and a look for the members of a group, which take turns. Any of the keys will do."""
+        duties = []
+        for kind in dict.fromkeys([*self.update_kinds[:1], self.workload.look_kind]):
+            row = self.topology.rows.get(kind)
+            members = self._list_sharing(kind) if row is not None and row.serves in GROUPS else []
+            for node in self._draw(kind, members):
+                choices = _order_by_last_success(keys, kind, node, so_far)
+                duties.append(Duty(STEADY, self._choose_action(kind), kind, choices, (node,), (node,)))
+        return duties
+
+
+def _order_by_last_success(keys: Sequence[Key], kind: str, node: Node, so_far: Answers) -> tuple[Key, ...]:
+    """Begin with the key that the node has served last. A slow refusal of another key would look like an outage."""
+    answers = (answer for duty, own in so_far.items() if duty.kind == kind for answer in own)
+    served_s = {answer.key: answer.asked_s for answer in answers if answer.node == node and answer.error is None}
+    return tuple(sorted(keys, key=lambda key: -served_s.get(key, 0)))

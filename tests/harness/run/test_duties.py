@@ -95,7 +95,7 @@ def test_a_replica_that_has_just_made_progress_may_only_be_slow(changed_s, outco
 
 
 @pytest.mark.parametrize(
-    ("failures", "usual_errors", "uptime_s"),
+    ("failures", "loss_errors", "uptime_s"),
     [
         pytest.param([("n1", 4.5), ("n1", 4.75)], set(), 3, id="brief refusals"),
         pytest.param([("n1", 1)], set(), 1, id="one timeout"),
@@ -104,8 +104,8 @@ def test_a_replica_that_has_just_made_progress_may_only_be_slow(changed_s, outco
         pytest.param([("n2", 1), ("n3", 3)], {"no"}, 1, id="a timeout at each other node"),
     ],
 )
-def test_failed_tries_are_no_uptime_and_an_outage_resets_it(failures, usual_errors, uptime_s):
+def test_failed_tries_are_no_uptime_and_an_outage_resets_it(failures, loss_errors, uptime_s):
     failed = [answer(node, time_s, error="no") for node, time_s in failures]
     beats = [[answer("n1", failed[0].asked_s - 1)], [*failed, answer("n1", 5)], [answer("n1", 6)], [answer("n1", 7)]]
     answers = {look(topic=STEADY): beat for beat in beats}
-    assert measure_uptime_s(answers, replace(TERMS, usual_errors=usual_errors)) == uptime_s
+    assert measure_uptime_s(answers, replace(TERMS, loss_errors=loss_errors)) == uptime_s

@@ -60,15 +60,26 @@ def test_what_no_longer_works_is_invalid(run, rules, workload, topic):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rules", ["mostly-hanging", "mostly-down-at-one"])
+@pytest.mark.parametrize(
+    "rules",
+    [
+        "mostly-hanging",
+        "hanging-start+mostly-hanging",
+        "hanging-witness+mostly-hanging",
+        "mostly-down-at-one",
+        "witness+mostly-down-at-one",
+        "uneven-replicas+mostly-down-at-one",
+    ],
+)
 def test_an_outage_may_cost_only_one_request_or_hit_only_one_node(run, rules):
     done = run(rules, options={"operation_timeout": 2}, recovery_timeout_s=60)
     assert (done.verdict, [each.topic for each in list_failures(done)]) == ("invalid", [STEADY])
 
 
 @pytest.mark.slow
-def test_a_cluster_that_has_always_lost_requests_stays_up(run):
-    assert_plainly_valid(run("lossy", options={"operation_timeout": 2}, recovery_timeout_s=30))
+@pytest.mark.parametrize("rules", ["lossy", "hanging-witness"])
+def test_a_cluster_that_has_always_lost_requests_stays_up(run, rules):
+    assert_plainly_valid(run(rules, options={"operation_timeout": 2}, recovery_timeout_s=30))
 
 
 def test_a_log_may_have_separate_writers_and_readers(run):
@@ -112,8 +123,9 @@ def test_a_probe_does_not_use_up_the_rate_limit_of_its_key(run):
 
 
 @pytest.mark.slow
-def test_a_kind_that_the_calm_could_not_place_is_shown(run):
-    assert not run("hot-key").results.audit.topology.rows["write"].nodes
+def test_a_rate_limit_does_not_hide_which_nodes_serve_a_kind(run):
+    failure, *_ = list_failures(run("hot-key+no-writes-at-one"))
+    assert (failure.topic, failure.kind, failure.nodes) == (ONE_NODE, "write", ("n2",))
 
 
 @pytest.mark.slow

@@ -58,6 +58,8 @@ def is_refused(rule, node, f, args):
             first_key = min(data, default=0)
             count = 1 if is_broken and keys[0] not in state["old"] else 2 + (keys[0] - first_key) % 2
             return int(node[1]) > count
+        case "no-writes-at-one":
+            return is_broken and node == "n2" and bool(written)
         case "hot-key":
             return any(time.monotonic() < updated_s.get(key, -1) + 1 for key in written)
         case "witness":
@@ -67,12 +69,15 @@ def is_refused(rule, node, f, args):
     return False
 
 
-def find_delay_s(rules):
-    state["count"] += 1
+def find_delay_s(rule, node):
     phase_s = None if state["restart_s"] is None else (time.monotonic() - state["restart_s"]) % 4
-    match rules:
+    match rule:
         case "slow":
             return 1.2
+        case "hanging-witness" if node == "n3":
+            return 1000
+        case "hanging-start":
+            return max(0, state["began_s"] + 5 - time.monotonic())
         case "mostly-hanging" if phase_s is not None and phase_s > 1:
             return 4 - phase_s
         case "lossy" if state["count"] % 12 == 0:
@@ -126,7 +131,8 @@ def main(me, primary, port, rules):
     def serve(node, f, args):
         if me == "n1":
             if f != "restart":
-                time.sleep(find_delay_s(rules))
+                state["count"] += 1
+                time.sleep(max(find_delay_s(rule, node) for rule in rules.split("+")))
             return answer(rules.split("+"), node, f, args)
         with socket.create_connection((primary, int(port)), 2) as link:
             link.sendall(json.dumps([node, f, args]).encode() + b"\n")
