@@ -21,7 +21,8 @@ def fill_table(steps):
             rows.append({"type": "info", "process": "nemesis", "f": "start-kill", "value": None})
             continue
         client, outcome, value = step
-        rows.append({"type": outcome, "process": client, "f": "read", "key": 1, "value": value})
+        error = None if outcome == "ok" else "timeout"
+        rows.append({"type": outcome, "process": client, "f": "read", "key": 1, "value": value, "error": error})
     table = SuccessTable(test, test.new_workload())
     table.note_calm(BESIDE_IDLE_NODE, {}, {})
     table.extend(Event(index=index, time=index, **row) for index, row in enumerate(rows))
@@ -44,6 +45,19 @@ def test_an_idle_node_that_serves_beside_the_others_joins_every_group():
 )
 def test_other_idle_nodes_stay_idle(steps):
     assert fill_table(steps).topology == BESIDE_IDLE_NODE
+
+
+@pytest.mark.parametrize(
+    ("steps", "errors"),
+    [
+        pytest.param([(0, "ok", 7), (0, "fail", None)], {"timeout"}, id="at a node that serves"),
+        pytest.param([(0, "fail", None), (0, "ok", 7)], set(), id="during the start"),
+        pytest.param([(0, "ok", 7), (1, "fail", None)], set(), id="at a follower"),
+        pytest.param([(0, "ok", 7), FAULT, (0, "fail", None)], set(), id="after a fault"),
+    ],
+)
+def test_only_a_node_that_serves_a_request_can_lose_it(steps, errors):
+    assert fill_table(steps).losses.list_errors() == errors
 
 
 @pytest.mark.parametrize(
