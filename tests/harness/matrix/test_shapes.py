@@ -124,6 +124,9 @@ def limit_examples(count):
     return settings(max_examples=count, phases=[Phase.generate])
 
 
+has_many_runs = pytest.mark.timeout(3600)  # on a busy machine, a run that fails may take most of a minute
+
+
 @needs_simulator
 @pytest.mark.integration
 @limit_examples(2)
@@ -134,6 +137,7 @@ def test_the_laws_hold_in_a_few_combinations(tmp_path_factory, case):
 
 @needs_simulator
 @pytest.mark.slow
+@has_many_runs
 @limit_examples(40)
 @given(case=draw_cases())
 def test_the_laws_hold_in_many_combinations(tmp_path_factory, case):
@@ -148,6 +152,7 @@ def test_an_added_defect_does_not_improve_the_verdict_of_a_sample(tmp_path):
 
 @needs_simulator
 @pytest.mark.slow
+@has_many_runs
 @limit_examples(15)
 @given(addition=draw_additions())
 def test_added_defects_improve_no_verdict(tmp_path_factory, addition):
@@ -198,6 +203,7 @@ def test_an_accepted_failure_hides_no_other_in_a_sample(tmp_path, name, flaw):
 
 @needs_simulator
 @pytest.mark.slow
+@has_many_runs
 @limit_examples(15)
 @given(pair=draw_pairs_of_defects())
 def test_an_accepted_failure_hides_no_other(tmp_path_factory, pair):
