@@ -258,15 +258,31 @@ def _list_met(answers: Answers) -> Iterator[Obligation]:
 
 def measure_uptime_s(answers: Answers, terms: Terms) -> float:
     """Return for how long the cluster has served the duties of the topic `STEADY` since its last outage."""
-    beats = [own for duty, own in answers.items() if duty.topic == STEADY and own]
+    outages = set(list_outages(answers, terms))
     uptime_s = 0.0
-    for earlier, beat in pairwise(beats):
+    for earlier, beat in pairwise(_list_beats(answers)):
         # Even the last try of an outage may have waited for the cluster to come back.
-        if _shows_outage(earlier, terms) or _shows_outage(beat, terms):
+        if earlier in outages or beat in outages:
             uptime_s = 0
         else:
-            uptime_s += beat[0].asked_s - earlier[-1].asked_s
+            uptime_s += answers[beat][0].asked_s - answers[earlier][-1].asked_s
     return uptime_s
+
+
+def _list_beats(answers: Answers) -> list[Duty]:
+    return [duty for duty, own in answers.items() if duty.topic == STEADY and own]
+
+
+def list_outages(answers: Answers, terms: Terms) -> list[Duty]:
+    """Return the beats that have failed for long. That time begins when a node is asked that serves the key."""
+    served = {(duty.kind, each.node, each.key) for duty, own in answers.items() for each in own if each.error is None}
+    outages = []
+    for duty in _list_beats(answers):
+        tries = [answer for answer in answers[duty] if answer.error != NOT_ASKED]
+        first = next((index for index, each in enumerate(tries) if (duty.kind, each.node, each.key) in served), None)
+        if first is None or _shows_outage(tries[first:], terms):
+            outages.append(duty)
+    return outages
 
 
 def _shows_outage(answers: Sequence[Answer], terms: Terms) -> bool:
@@ -274,10 +290,6 @@ def _shows_outage(answers: Sequence[Answer], terms: Terms) -> bool:
     tries = [(later.asked_s - earlier.asked_s, blur_error(earlier.error)) for earlier, later in pairwise(answers)]
     free_s = max((duration_s for duration_s, error in tries if error in terms.loss_errors), default=0)
     return answers[-1].error is not None or answers[-1].asked_s - answers[0].asked_s - free_s >= _OUTAGE_S
-
-
-def list_outages(answers: Answers, terms: Terms) -> list[Duty]:
-    return [duty for duty, own in answers.items() if duty.topic == STEADY and own and _shows_outage(own, terms)]
 
 
 def judge_uptime(answers: Answers, terms: Terms) -> Obligation:

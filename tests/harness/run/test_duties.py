@@ -101,7 +101,8 @@ def test_a_replica_that_has_just_made_progress_may_only_be_slow(changed_s, outco
         pytest.param([("n1", 1)], set(), 1, id="one timeout"),
         pytest.param([("n1", 1)], {"no"}, 3, id="one timeout, as in the fresh cluster"),
         pytest.param([("n1", 3), ("n1", 3.5), ("n1", 4), ("n1", 4.5)], {"no"}, 1, id="long refusals"),
-        pytest.param([("n2", 1), ("n3", 3)], {"no"}, 1, id="a timeout at each other node"),
+        pytest.param([("n1", 1), ("n2", 3)], {"no"}, 1, id="a second timeout, at another node"),
+        pytest.param([("n2", 1), ("n3", 3)], set(), 3, id="timeouts before the key's node is asked"),
     ],
 )
 def test_failed_tries_are_no_uptime_and_an_outage_resets_it(failures, loss_errors, uptime_s):
