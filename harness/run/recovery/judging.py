@@ -301,5 +301,5 @@ def judge_uptime(answers: Answers, terms: Terms) -> Obligation:
     problem = f"it does not stay up: it had {len(outages)} outages, and never served for {STEADY_S:g} s between them"
     evidence = terms.gather(None, refusals)
     failure = Obligation(topic=STEADY, outcome=FAILED, problem=problem, rule="it does not stay up", evidence=evidence)
-    owed = [duty for duty in outages if duty.owing]
-    return replace(failure, advice=_advise_on_row(owed[0].kind, terms)) if owed and owed == outages else failure
+    rests_on_row = bool(outages) and all(duty.owing for duty in outages)
+    return replace(failure, advice=_advise_on_row(outages[0].kind, terms)) if rests_on_row else failure
