@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.obligations import EVERY_KEY, NEW_KEY, OLD_KEY, ONE_NODE, SEVERAL_KEYS, SIZE
-from splitbrain.harness.checks.topology import ALL, ONE, Row, Serving, Topology, learn_row, list_members
+from splitbrain.harness.checks.topology import ALL, GROUPS, ONE, Row, Serving, Topology, learn_row, list_members
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.recovery.asking import ONE_TRY, Asker, Patience
@@ -43,15 +43,15 @@ async def learn_topology(subject: Subject) -> Topology:
         while await calm.finds_late_node(topology):
             answers = await calm.survey()
             topology = await calm.conclude(answers)
+        answers = await calm.restore_keys(answers, topology)
 
-    deleted = {duty.keys[0] for duty in answers if duty.kind == subject.audited.key_delete_kind}
     calm_servers: dict[Key, dict[str, Set[Node]]] = {}
     group_servers = {}
     for duty, own in answers.items():
         servers = list_servers(own)
         if duty.group is not None and servers:
             group_servers[duty.group] = servers
-        elif duty.topic == EVERY_KEY and duty.keys[0] not in deleted:
+        elif duty.topic == EVERY_KEY:
             calm_servers.setdefault(duty.keys[0], {})[duty.kind] = servers
     subject.successes.note_calm(topology, calm_servers, group_servers)
     return topology
@@ -216,6 +216,22 @@ class _Calm:
             else:
                 return True
         return False
+
+    async def restore_keys(self, survey: Answers, topology: Topology) -> Answers:
+        """Store the deleted keys again. They may come back at other nodes, so new answers replace those on them."""
+        workload = self._workload
+        deleted = dict.fromkeys(duty.keys[0] for duty in survey if duty.kind == workload.key_delete_kind)
+        large = {duty.keys[0] for duty, own in survey.items() if duty.topic == SIZE and list_servers(own)}
+
+        def plan(action: Action, kind: str, key: Key) -> Duty:
+            row = topology.rows[kind]
+            return Duty(EVERY_KEY, action, kind, (key,), self._nodes, row.nodes if row.serves in GROUPS else ())
+
+        kind = workload.list_update_kinds()[0]
+        updates = await self._ask([plan(Action.UPDATE, kind, key) for key in deleted if key not in large])
+        stored = {duty: own for duty, own in updates.items() if list_servers(own)}
+        looks = await self._ask([plan(Action.PEEK, workload.look_kind, duty.keys[0]) for duty in stored])
+        return {duty: own for duty, own in survey.items() if duty.keys[0] not in deleted} | stored | dict(looks)
 
     async def finds_late_node(self, topology: Topology) -> bool:
         """Ask the idle nodes again for a while, unless the adapter explains them. Return whether one now serves."""

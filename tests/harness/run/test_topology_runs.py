@@ -77,6 +77,14 @@ def test_an_outage_may_cost_only_one_request_or_hit_only_one_node(run, rules):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_outages", [False, True])
+def test_a_refused_update_hides_no_outage(run, has_outages):
+    done = run("no-writes-at-one+mostly-down" if has_outages else "no-writes-at-one", recovery_timeout_s=60)
+    assert any(failure.topic == STEADY for failure in list_failures(done)) == has_outages
+    assert (done.verdict, done.results.untried or []) == ("invalid", [])
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", ["lossy", "hanging-witness"])
 def test_a_cluster_that_has_always_lost_requests_stays_up(run, rules):
     assert_plainly_valid(run(rules, options={"operation_timeout": 2}, recovery_timeout_s=30))
@@ -95,6 +103,12 @@ def test_later_keys_may_be_placed_on_other_nodes(run, serves):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("rules", "serves"), [("later-placement", None), ("hot-key", "all")])
+def test_the_first_keys_of_a_correct_store_may_be_deleted(run, rules, serves):
+    assert_plainly_valid(run(rules, serves=serves, erases=True, startup_timeout_s=60, recovery_timeout_s=60))
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("serves", [None, "fixed"])
 def test_a_witness_owes_nothing_and_excuses_no_replica(run, serves):
     done = run("witness+dead", serves=serves)
@@ -104,15 +118,23 @@ def test_a_witness_owes_nothing_and_excuses_no_replica(run, serves):
 
 
 @pytest.mark.slow
-def test_a_new_key_needs_as_many_replicas_as_before(run):
-    failure, *_ = list_failures(run("witness+new-keys-at-one"))
+@pytest.mark.parametrize("erases", [False, True])
+def test_a_new_key_needs_as_many_replicas_as_before(run, erases):
+    failure, *_ = list_failures(run("witness+new-keys-at-one", erases=erases))
     assert (failure.topic, failure.kind) == (ONE_NODE, "read")
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("erases", [False, True])
+def test_a_fixed_group_owes_the_first_keys(run, erases):
+    assert {failure.nodes for failure in list_failures(run("witness+oldest-keys-at-one", erases=erases))} == {("n2",)}
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", ["witness+placed-while-late", "uneven-replicas"])
-def test_a_correct_store_may_give_some_keys_fewer_replicas(run, rules):
-    assert_plainly_valid(run(rules))
+@pytest.mark.parametrize("erases", [False, True])
+def test_a_correct_store_may_give_some_keys_fewer_replicas(run, rules, erases):
+    assert_plainly_valid(run(rules, erases=erases))
 
 
 @pytest.mark.slow

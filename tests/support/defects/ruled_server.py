@@ -49,6 +49,8 @@ def is_refused(rule, node, f, args):
             return keys[0] in data and node not in holders
         case "new-keys-at-one":
             return is_broken and node == "n2" and keys[0] not in state["old"]
+        case "oldest-keys-at-one":
+            return is_broken and node == "n2" and keys[0] < 4
         case "placed-while-late":
             if is_broken and time.monotonic() - state["restart_s"] < 4:
                 state["early"].update(set(written) - set(data))
@@ -95,6 +97,8 @@ def execute(rules, f, key=None, first=None, second=None):
             if not ("first-wins" in rules and key in data):
                 data[key] = first
             return first
+        case "erase":
+            return data.pop(key, None)
         case "cas":
             matches = data.get(key) == first
             if matches:

@@ -23,8 +23,14 @@ class Client:
         return reply["ok"]
 
 
+class ErasingClient(Client):
+    def erase(self, key):
+        self.call("erase", key)
+
+
 class RuledStore(System):
     rules = "none"
+    erases = False
     workloads = ("register", "cas-register", "eventual-register", "set", "log", "rw-register", "bank")
     definite = (ConnectionRefusedError,)
     recovery_timeout_s = startup_timeout_s = 8
@@ -37,4 +43,4 @@ class RuledStore(System):
         return [node.python, "server.py", node.name, nodes[0].address, str(node.port), self.rules]
 
     def client(self, node, nodes):
-        return Client(node)
+        return ErasingClient(node) if self.erases else Client(node)
