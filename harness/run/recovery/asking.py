@@ -1,7 +1,8 @@
 """The only retry loop of an audit. It records answers, and concludes nothing from them.
 
 Several duties run at once, but those of one key run in order. A refused duty is repeated after growing pauses. When its
-time is up, everything else stops and it is tried alone, so that the audit's own load cannot fail it.
+time is up, everything else stops and it is tried alone, so that the audit's own load cannot fail it. A refused update
+can be *postponed*: the caller goes on, and the update is repeated beside its later duties.
 """
 
 from __future__ import annotations
@@ -61,6 +62,8 @@ class Patience(Struct, frozen=True):
     """The pause before a retry, as a share of the time since the first try. A long wait thus adds few operations."""
     begins_until_s: float = math.inf
     """After this time no further duty is begun. Such duties have no answers."""
+    hold_up_s: float = math.inf
+    """An update that has been refused for this long is postponed."""
     retries: bool = True
 
 
@@ -107,9 +110,14 @@ class Asker:
         self._exit_poll_s = self.progress_s
         self._is_polling = False
         self._has_ended = False
-        self._patience = ONE_TRY
+        self._patience: dict[Duty, Patience] = {}
+        self._may_postpone = True
         self._fresh = deque[_Chain]()
         self._retries: list[tuple[float, _Chain]] = []
+
+    @property
+    def has_postponed(self) -> bool:
+        return bool(self._retries)
 
     def avoid_for_looks(self, nodes: Collection[Node]) -> None:
         """Ask these nodes for looks as if they hung."""
@@ -117,16 +125,25 @@ class Asker:
             self._timeouts[node, False] = _HANGING_TIMEOUTS
 
     async def ask(self, duties: Sequence[Duty], patience: Patience) -> None:
-        """Try each duty until it is met, or its time is up."""
-        chains: dict[object, _Chain] = {}
+        """Try each duty until it is met or postponed, or its time is up."""
+        chains = {self._name_chain(chain[0]): chain for _, chain in self._retries}
         for duty in duties:
             self.answers[duty] = []
-            chains.setdefault(self._name_chain(duty), deque()).append(duty)
-        self._patience = patience
-        self._fresh = deque(chains.values())
-        self._retries = []
-        worker_count = min(len(chains), sum(map(len, self._threads.values())))
-        while (self._fresh or self._retries) and not self._has_ended:
+            self._patience[duty] = patience
+            chain = chains.setdefault(self._name_chain(duty), deque())
+            if not chain:
+                self._fresh.append(chain)
+            chain.append(duty)
+        await self._run(may_postpone=True)
+
+    async def settle(self) -> None:
+        """Try each postponed duty until it is met, or its time is up."""
+        await self._run(may_postpone=False)
+
+    async def _run(self, may_postpone: bool) -> None:
+        self._may_postpone = may_postpone
+        worker_count = min(len(self._fresh) + len(self._retries), sum(map(len, self._threads.values())))
+        while self._has_work():
             await self._clients.on_all(range(worker_count), self._work)
             while not self._has_ended and (retry := self._find_overdue()):
                 self._retries.remove(retry)
@@ -140,15 +157,24 @@ class Asker:
         # The keys of a choice may be those of any other choice, so only reads can run side by side.
         return duty if duty.kind == self._subject.audited.read_kind else None
 
+    def _has_work(self) -> bool:
+        is_awaited = (not self._is_postponed(chain[0]) for _, chain in self._retries)
+        return not self._has_ended and (bool(self._fresh) or any(is_awaited))
+
+    def _is_postponed(self, duty: Duty) -> bool:
+        if not self._may_postpone or duty.action is not Action.UPDATE:
+            return False
+        return self._clients.now_s() >= self.answers[duty][0].asked_s + self._patience[duty].hold_up_s
+
     def _find_overdue(self) -> tuple[float, _Chain] | None:
         now_s = self._clients.now_s()
         return next((retry for retry in self._retries if now_s >= self._find_limit_s(retry[1][0])), None)
 
     def _find_limit_s(self, duty: Duty) -> float:
-        return self._patience.find_limit_s(duty, self.answers[duty][0].asked_s)
+        return self._patience[duty].find_limit_s(duty, self.answers[duty][0].asked_s)
 
     async def _work(self, _: int) -> None:
-        while (self._fresh or self._retries) and not self._has_ended and not self._find_overdue():
+        while self._has_work() and not self._find_overdue():
             retry = min(self._retries, key=lambda retry: retry[0], default=None)
             wait_s = _POLL_S if retry is None else retry[0] - self._clients.now_s()
             if retry is not None and wait_s <= 0:
@@ -162,21 +188,22 @@ class Asker:
     async def _advance(self, chain: _Chain) -> None:
         """Try the first duty of the chain once, and put the chain back for what comes next."""
         duty = chain[0]
-        is_too_late = not self.answers[duty] and self._clients.now_s() >= self._patience.begins_until_s
+        patience = self._patience[duty]
+        is_too_late = not self.answers[duty] and self._clients.now_s() >= patience.begins_until_s
         if is_too_late or self._would_destroy_evidence(duty):
             self._continue(chain)
             return
         await self._try(duty, duty.nodes)
         if not self._list_pending(duty):
             self._continue(chain)
-        elif not self._patience.retries or self._is_hopeless(duty):
+        elif not patience.retries or self._is_hopeless(duty):
             await self._give_up(chain)
         else:
             self._retries.append((self._clients.now_s() + self._choose_pause_s(duty), chain))
             await self._poll_for_exits()
 
     def _choose_pause_s(self, duty: Duty) -> float:
-        pause_s = self._patience.pause_share * (self._clients.now_s() - self.answers[duty][0].asked_s)
+        pause_s = self._patience[duty].pause_share * (self._clients.now_s() - self.answers[duty][0].asked_s)
         return min(max(pause_s, _MIN_PAUSE_S), _MAX_PAUSE_S)
 
     def _would_destroy_evidence(self, duty: Duty) -> bool:
@@ -203,7 +230,7 @@ class Asker:
     async def _finish(self, chain: _Chain) -> None:
         """Give the first duty of the chain its last tries, unless a duty like it has failed them."""
         duty = chain[0]
-        last_tries_s = self._patience.last_tries_s
+        last_tries_s = self._patience[duty].last_tries_s
         if last_tries_s is not None and not self._is_hopeless(duty):
             # Nodes that hang come last, so that their timeouts give the others no more time.
             prompt = {node for node in duty.nodes if not self._hangs(duty, node)}
@@ -243,7 +270,7 @@ class Asker:
         duty = chain[0]
         answers = self.answers[duty]
         is_behind = bool(list_behind(duty, answers))
-        if self._patience.retries:
+        if self._patience[duty].retries:
             await self._ask_others(duty, is_behind)
         if duty.action is Action.LOOK and (is_behind or not list_servers(answers)):
             self._spoiled.update(duty.keys)
@@ -305,7 +332,7 @@ class Asker:
 
     def _are_last_tries_due(self, duty: Duty) -> bool:
         """Return whether the time of this duty or of another is up. A further request would only extend it."""
-        if not self._patience.last_tries_s or not self.answers[duty]:
+        if not self._patience[duty].last_tries_s or not self.answers[duty]:
             return False
         return self._clients.now_s() >= self._find_limit_s(duty) or self._find_overdue() is not None
 

@@ -56,8 +56,6 @@ def check_accepted_flaw(case, flaw, directory):
     accepted = play(case, directory)
     alone = play(replace(case, flaws=(flaw,)), directory)
     both = play(replace(case, flaws=(*case.flaws, flaw)), directory)
-    if flaw in LATE_KEYS and "audit" in both.warnings:
-        return  # the accepted failure has held up the audit, and the run says that keys may have recovered too late
     decision = apply_gate(both.run, accepted.run)
     if apply_gate(alone.run, accepted.run).verdict == "invalid" and flaw in both.harms:
         assert not decision.passed, f"the gate has passed: {both}\nalthough this fails it: {alone}"
@@ -197,7 +195,11 @@ def draw_pairs_of_defects(draw):
             "scan/hash+partial/one-kind-refused fault=pause moment_s=0.5 work_s=3 rate=120 concurrency=9 seed=82",
             "late-old-keys",
         ),
+        # Nor may its retries use up the timeout unnoticed.
         ("register/any/no-new-keys work_s=1", "late-old-keys"),
+        ("register/any/third-read-only work_s=1 preload=100", "late-at-one"),
+        ("register/any/one-kind-refused work_s=1 preload=100", "late-old-keys"),
+        ("register/any/stall work_s=1", "late-at-one"),
         ("at-least-once-queue/rate-limit/stall work_s=1 rate=120 seed=64 has_one_error=False", "late-old-keys"),
     ],
 )
