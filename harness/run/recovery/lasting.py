@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.checks.findings import Findings, Recovery
+from splitbrain.harness.checks.findings import Recovery
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.run.recovery.clients import describe_client_failure
 from splitbrain.harness.run.recovery.clock import ONE_ATTEMPT, RecoveryClock
 from splitbrain.harness.run.recovery.exits import ExitWatch
-from splitbrain.harness.run.recovery.keys import FinalOperations, report_unserved_keys
+from splitbrain.harness.run.recovery.service import request_all_keys
 from splitbrain.harness.run.recovery.subject import Subject
-from splitbrain.harness.run.recovery.updates import warm_up
 
 
 async def examine_under_lasting_faults(subject: Subject) -> Recovery:
@@ -19,12 +18,8 @@ async def examine_under_lasting_faults(subject: Subject) -> Recovery:
     exits = ExitWatch(cluster, clock.timeout_s)
     await exits.poll()
     lost = await cluster.list_lost(cluster.list_required())
-    await warm_up(subject)
-    operations = FinalOperations(subject, exits, clock.began_ns)
-    first_index = len(subject.recorder)
-    unserved = await operations.request_all_keys((lambda: ONE_ATTEMPT) if lost else clock.find_keys_deadline_ns)
-    findings = report_unserved_keys(subject, unserved, first_index) + Findings(end_ns=subject.now_ns())
-    if unserved:
+    findings = await request_all_keys(subject, exits, (lambda: ONE_ATTEMPT) if lost else clock.find_keys_deadline_ns)
+    if findings.failures:
         cluster.ledger.doubt_recovery(await _find_doubt(subject), clock.began_ns)
     round_number = subject.keys.round_number
     return Recovery(findings=findings, began_ns=clock.began_ns, round_number=round_number, has_lasting_faults=True)
