@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.obligations import EVERY_KEY, NEW_KEY, OLD_KEY, ONE_NODE, SEVERAL_KEYS, SIZE
-from splitbrain.harness.checks.topology import ALL, GROUPS, ONE, Row, Serving, Topology, learn_row, list_members
+from splitbrain.harness.checks.topology import ALL, ONE, Row, Serving, Topology, learn_row, list_members
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.recovery.asking import ONE_TRY, Asker, Patience
@@ -43,7 +43,7 @@ async def learn_topology(subject: Subject) -> Topology:
         while await calm.finds_late_node(topology):
             answers = await calm.survey()
             topology = await calm.conclude(answers)
-        answers = await calm.restore_keys(answers, topology)
+        answers = await calm.replace_deleted_keys(answers, topology)
 
     calm_servers: dict[Key, dict[str, Set[Node]]] = {}
     group_servers = {}
@@ -217,18 +217,22 @@ class _Calm:
                 return True
         return False
 
-    async def restore_keys(self, survey: Answers, topology: Topology) -> Answers:
-        """Store the deleted keys again. They may come back at other nodes, so new answers replace those on them."""
+    async def replace_deleted_keys(self, survey: Answers, topology: Topology) -> Answers:
+        """Return the answers with new keys in place of the deleted ones, which no node can owe.
+
+        To store the same keys again would hide their loss if any update may win.
+        """
         workload = self._workload
-        deleted = dict.fromkeys(duty.keys[0] for duty in survey if duty.kind == workload.key_delete_kind)
-        large = {duty.keys[0] for duty, own in survey.items() if duty.topic == SIZE and list_servers(own)}
+        deleted = {duty.keys[0] for duty in survey if duty.kind == workload.key_delete_kind}
+        if not deleted:
+            return survey
 
         def plan(action: Action, kind: str, key: Key) -> Duty:
             row = topology.rows[kind]
-            return Duty(EVERY_KEY, action, kind, (key,), self._nodes, row.nodes if row.serves in GROUPS else ())
+            return Duty(EVERY_KEY, action, kind, (key,), self._nodes, () if row.serves == ONE else row.nodes)
 
         kind = workload.list_update_kinds()[0]
-        updates = await self._ask([plan(Action.UPDATE, kind, key) for key in deleted if key not in large])
+        updates = await self._ask([plan(Action.UPDATE, kind, key) for key in self._subject.create_keys()])
         stored = {duty: own for duty, own in updates.items() if list_servers(own)}
         looks = await self._ask([plan(Action.PEEK, workload.look_kind, duty.keys[0]) for duty in stored])
         return {duty: own for duty, own in survey.items() if duty.keys[0] not in deleted} | stored | dict(looks)
