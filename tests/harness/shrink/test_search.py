@@ -234,6 +234,6 @@ def test_the_faults_that_a_scenario_aimed_at_the_leader_stay_aimed_at_it(tmp_pat
 @pytest.mark.integration
 def test_a_rare_failure_of_an_episode_is_reproduced_without_a_search(tmp_path):
     options = {"mutant": "Q3", "nodes": 3, "nemesis": "explore:elections", "rate": 50, "time_limit": 3}
-    original = to_original(read_failure(run_case(define_case(seed=20, **options), tmp_path).directory))
+    original = to_original(read_failure(run_case(define_case(seed=5, **options), tmp_path).directory))
     assert original.target.signature.checker == "linearizable"
     assert any(try_candidate(original.target, test) for test in original.repeats)

@@ -27,7 +27,7 @@ from splitbrain.harness.replay.recurrence import bisect_code, confidence_interva
 from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.version import VERSION
 
-FAILING = ["--env", "sim", "--nodes", "3", "--time-limit", "6", "--rate", "100", "--interval", "2"]
+FAILING = ["--env", "sim", "--nodes", "3", "--time-limit", "6", "--rate", "150", "--interval", "2"]
 FAILING += ["--nemesis", "partition:leader", "--mutant", "Q1", "--seed", "1"]
 SOUND = ["--env", "sim", "--nodes", "3", "--time-limit", "2", "--nemesis", "none", "--seed", "1"]
 
