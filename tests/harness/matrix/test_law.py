@@ -78,6 +78,7 @@ SAMPLE = [
     Cell(cells.CRASH, Setting(fault=Maintenance.name)),
     Cell(cells.LOST_UPDATE, Setting()),
     Cell(cells.DEAF, Setting(fault="wipe")),
+    Cell(cells.DEAF, Setting(fault="damage:delete", workload="lock")),
     Cell(cells.REFUSAL, Setting()),
     Cell(cells.LATE_CRASH, Setting(fault="disk:fail")),
     Cell(cells.ABORT, Setting()),
