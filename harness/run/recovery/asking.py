@@ -89,8 +89,6 @@ class Asker:
     ) -> None:
         self.answers: dict[Duty, list[Answer]] = {}
         self.sender = Sender(subject)
-        self.avoided: set[Node] = set()
-        """The nodes that were given to `avoid_for_looks`."""
         self.progress_s = subject.clients.now_s()
         """When a node has last done what a duty asked."""
         self._spares_hanging_nodes = spares_hanging_nodes
@@ -123,7 +121,6 @@ class Asker:
 
     def avoid_for_looks(self, nodes: Collection[Node]) -> None:
         """Ask these nodes for looks as if they hung."""
-        self.avoided.update(nodes)
         for node in nodes:
             self._timeouts[node, False] = _HANGING_TIMEOUTS
 

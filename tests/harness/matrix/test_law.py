@@ -80,6 +80,7 @@ SAMPLE = [
     Cell(cells.DEAF, Setting(fault="wipe")),
     Cell(cells.DEAF, Setting(fault="damage:delete", workload="lock")),
     Cell(cells.REFUSAL, Setting()),
+    Cell(cells.REFUSAL, Setting(fault="damage:delete", workload="lock")),
     Cell(cells.LATE_CRASH, Setting(fault="disk:fail")),
     Cell(cells.ABORT, Setting()),
     Cell(cells.MUTE, Setting()),

@@ -50,7 +50,8 @@ def is_refused(rule, node, f, args):
         case "new-keys-at-one":
             return is_broken and node == "n2" and keys[0] not in state["old"]
         case "oldest-keys-at-one":
-            return is_broken and node == "n2" and keys[0] in (3, 11)  # if the first eight are deleted, the next eight count
+            # If the calm deletes its first eight keys, it stores eight more.
+            return is_broken and node == "n2" and keys[0] in (3, 11)
         case "placed-while-late":
             if is_broken and time.monotonic() - state["restart_s"] < 4:
                 state["early"].update(set(written) - set(data))
