@@ -2,7 +2,7 @@
 
 Several duties run at once, but those of one key run in order. A refused duty is repeated after growing pauses. When its
 time is up, everything else stops and it is tried alone, so that the audit's own load cannot fail it. A refused update
-can be *postponed*: the caller goes on, and the update is repeated beside its later duties.
+can be *postponed*: the caller continues, and the update is repeated beside its later duties.
 """
 
 from __future__ import annotations
