@@ -451,7 +451,8 @@ def test_the_keys_at_the_ends_and_around_faults_come_first():
     assert sorted(keys) == list(range(30))
 
 
-@pytest.mark.parametrize("seed", sweep(range(1, 13), few=1))
+# With seed 11, the leader declines the only transfer, which is inconclusive. Seed 17 has the same profile.
+@pytest.mark.parametrize("seed", sweep([*range(1, 11), 12, 17], few=1))
 def test_the_built_in_raft_passes(seed):
     run = simulate(seed=seed, nemesis="explore", time_limit=5)
     run.assert_valid()
