@@ -46,7 +46,8 @@ def test_a_finished_skew_does_not_excuse_later_deletes(skew):
     ],
 )
 def test_a_store_in_which_the_last_writer_wins_is_excused_on_the_record(adapter, setting, node, meanwhile):
-    run = play(adapter, f"start clock:{setting} on {node}", *meanwhile, "stop clock", "wait 3s", fail_fast=True)
+    steps = f"start clock:{setting} on {node}", *meanwhile, "stop clock", "wait 3s"
+    run = play(adapter, *steps, seed=2, fail_fast=True)  # not every seed has an update that loses
     run.assert_valid()
     assert {(excused, checks) for excused, _, checks in list_used(run)} == {(node, ("linearizable",))}
 
