@@ -9,7 +9,6 @@ import signal
 import subprocess
 import sys
 import tarfile
-import warnings
 from contextlib import suppress
 from pathlib import Path
 
@@ -24,9 +23,6 @@ PROGRAMS = sorted(path.name for path in HERE.glob("programs/*.py") if path.name 
 ARCHIVES = sorted(HERE.glob("*/*.tar.*"))
 RELEASES = sorted(path.name.removesuffix(".tar.xz") for path in HERE.glob("stored/*.tar.xz"))
 TIMEOUT_S = 680
-
-ATTEMPTS = {"explore.py": 3, "evidence.py": 3}
-"""Their stored crash point has no context and names two calls, so a replay may hit the harmless one."""
 
 
 @pytest.fixture
@@ -63,13 +59,6 @@ def test_what_a_release_stored_gives_the_same_answers(run, release):
 @pytest.mark.slow
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_a_program_of_a_user_still_runs(run, program):
-    for attempt in range(1, ATTEMPTS.get(program, 1)):
-        try:
-            run(HERE / "programs" / program)
-        except AssertionError as error:
-            warnings.warn(f"{program} is repeated, because attempt {attempt} failed: {error}", stacklevel=1)
-        else:
-            return
     run(HERE / "programs" / program)
 
 

@@ -29,10 +29,14 @@ cli("replay", "stored/run", *SYSTEM, code=1)
 cli("run", "--scenario", "scenario.toml", *SYSTEM, code=1)
 
 LOCAL = [*SYSTEM, "--env", "local", "--nodes", 1, "--tuning", "bug=unlink"]
-found = cli_json("run", *LOCAL, "--nemesis", "kill:at=unlink log", "--interval", 1, "--time-limit", 5, code=1)
+# Two calls have this point, and only one loses data. The fault takes them in turn. Without `^after`, it would also take
+# the harmless points of the next call, whose names end with `(unlink log.#)`.
+found = cli_json("run", *LOCAL, "--nemesis", "kill:at=^after unlink log", "--interval", 1, "--time-limit", 10, code=1)
 assert found["faults"][0]["point"]["name"] == POINT
 needs(found["points"][0], "point", "seen", "hit")
 
-cli("run", *LOCAL, "--nemesis", "explore:points-service", "--seed", 1, "--store", "stored", code=1)
+retry = cli_json("run", *LOCAL, "--nemesis", "explore:points-service", "--seed", 1, "--store", "stored", code=1)
+kills = [fault for fault in retry["faults"] if fault["fault"] == "kill" and fault["point"]["name"] == POINT]
+assert kills[0] == retry["faults"][0]  # the stored failure comes first
 (sweep,) = Path("stored/.points").glob("*.json")
-assert json.loads(sweep.read_text())["hits"]["points-service"][POINT]["kill"] == 2
+assert json.loads(sweep.read_text())["hits"]["points-service"][POINT]["kill"] == 1 + len(kills)  # one is stored

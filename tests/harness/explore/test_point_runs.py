@@ -67,7 +67,7 @@ def test_a_scenario_crashes_a_node_at_a_point_and_the_failure_names_it(run):
 @pytest.mark.parametrize(
     ("bug", "fault", "verdict"),
     [
-        ("unlink", "kill:at=/unlink.log/", "invalid"),
+        ("unlink", "kill:at=/^after.unlink.log/", "invalid"),
         ("rename", "disk:lose:at=/after.syncdir.*rename.snapshot/", "invalid"),
         ("rename", "kill:at=/after.syncdir.*rename.snapshot/", "valid"),
         ("none", "disk:torn:at=sync", "valid"),
