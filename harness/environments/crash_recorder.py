@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.safety.untrusted import Count
 
-_MAX_CRASHES = 200
-"""Of each node. Earlier ones are forgotten."""
+_DETAILED_CRASHES = 200
+"""How many of a node's last crashes keep their file operations. An earlier crash may still be the one to keep."""
 
 NO_DATA_WANTED = "the test has --drop-data, or its adapter turns off `keep_data`"
 
@@ -105,7 +105,7 @@ class CrashRecorder:
         self._fetch = fetch
         self.no_data: str | None = None
         """Set this to the reason if no data is to be copied."""
-        self.crashes: defaultdict[str, deque[Crash]] = defaultdict(lambda: deque(maxlen=_MAX_CRASHES))
+        self.crashes: defaultdict[str, list[Crash]] = defaultdict(list)
         self._starts: dict[str, tuple[float, int]] = {}
         """When each node was last started, and how many unexpected exits it had by then."""
 
@@ -119,7 +119,7 @@ class CrashRecorder:
             return
 
         crashes = self.crashes[node]
-        number = crashes[-1].number + 1 if crashes else 1
+        number = len(crashes) + 1
         began, exits = self._starts[node]
         now = self._now_ns() / 1e9
         self._starts[node] = now, state.exits
@@ -141,6 +141,8 @@ class CrashRecorder:
                 no_data=self.no_data or saved.no_data,
             )
         )
+        if len(crashes) > _DETAILED_CRASHES:
+            crashes[-_DETAILED_CRASHES - 1] = _forget_operations(crashes[-_DETAILED_CRASHES - 1])
 
     async def fetch(self, crash: Crash, archive: Path) -> Crash:
         """Write the crash's data to a file, or return the crash with the reason why there is none."""
@@ -151,3 +153,9 @@ class CrashRecorder:
             archive.unlink(missing_ok=True)
             return replace(crash, no_data=str(error))
         return crash
+
+
+def _forget_operations(crash: Crash) -> Crash:
+    if not crash.operations:
+        return crash
+    return replace(crash, operations=(), earlier_operations=crash.earlier_operations + len(crash.operations))

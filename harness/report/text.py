@@ -188,6 +188,7 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
     if results.verdict != Verdict.VALID:
         lines += [f"report page    {run / PAGE}"]
     if results.verdict == Verdict.INVALID:
+        lines += _render_likeliest_crash(run)
         lines.append(f"to read logs   splitbrain show {escape.shell(str(run))} --timeline")
         lines.append(f"to report      {bug_report_command(str(run), test, test.environment)}")
         lines.append(f"to replay      {replay_command(str(run), test)}")
@@ -196,6 +197,14 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
             flags = user_code_flags(test.system, test.workload) if uses_simulator else list_confirmations(test)
             lines.append(f"to shrink      {' '.join(['splitbrain shrink', escape.shell(str(run)), *flags])}")
     return lines
+
+
+def _render_likeliest_crash(run: Path) -> list[str]:
+    """Return a line on the crash, which the shortened timeline may lack."""
+    from splitbrain.harness.report.crash_text import describe_likeliest_crash  # valid runs do not need it
+
+    crash = describe_likeliest_crash(run)
+    return [f"disk at crash  {crash}"] if crash else []
 
 
 def describe_subject(results: Results | SavedResults, test: Test | SavedTest) -> list[tuple[str, str]]:

@@ -13,7 +13,7 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord, node_files
 from splitbrain.harness.stored_runs.secrets import read_secrets
 
-_MAX_CRASHES = 100
+_MAX_CRASHES = 300
 
 
 def locate_record(run: Path, crash: Crash) -> Path:

@@ -22,6 +22,7 @@ from splitbrain.harness.report.bug.verification import Verification
 from splitbrain.harness.report.bug.wording import describe_promise, explain_faults, rephrase
 from splitbrain.harness.report.campaign.markdown import render_code_block
 from splitbrain.harness.report.crash_text import (
+    ORDER_OF_SUSPECTS,
     describe_crash,
     describe_limits,
     format_operation,
@@ -29,6 +30,7 @@ from splitbrain.harness.report.crash_text import (
 )
 from splitbrain.harness.report.text import meaning, name_outage, omit_middle
 from splitbrain.harness.safety import escape
+from splitbrain.harness.stored_runs.crash_files import locate_archive
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
@@ -42,8 +44,6 @@ README = "README.md"
 TIMELINE = "timeline.txt"
 _MAX_OPERATIONS = 15
 _MAX_DETAIL_LINES = 30
-_LAST_CRASHES = 2
-"""How many of the last crashes are described, besides the first."""
 _EARLIER_EVENTS = 8
 """How many events before the first evidence are among the steps."""
 
@@ -115,12 +115,12 @@ class Document:
         return [excerpt.entries[index] for index in sorted(excerpt.highlights)]
 
     def _select_crashes(self) -> list[Crash]:
-        """Return the crashes that are suspected of the failure, including the one that the script starts from."""
+        """Return the crashes that are suspected of the failure, and then the crash that the script starts from."""
         crashes = choose_reported_crashes(self._reproduction.crashes, self._results, self._check)
         restart = self._reproduction.restart
         if restart is not None and restart.crash not in crashes:
             crashes.append(restart.crash)
-        return sorted(crashes, key=lambda crash: crash.time)
+        return crashes
 
     def _hide(self, text: str) -> str:
         """Return the line without the values of variables, and without paths that only the run's directory has."""
@@ -238,11 +238,13 @@ class Document:
         if not crashes:
             return
         yield "## The disk at the crash"
+        if len(crashes) > 1:
+            yield ORDER_OF_SUSPECTS
         if any(crash.operations for crash in crashes):
             yield "A *durable* operation is in the saved data. A kill spares the page cache; a power failure does not."
-        first, *later = crashes
-        for crash in (first, *later[-_LAST_CRASHES:]):
-            yield self._text(" ".join([f"{describe_crash(crash, self._results)}.", *describe_limits(crash)]))
+        for crash in crashes:
+            archive = [] if crash.no_data else [f"Its data is in `{locate_archive(Path(), crash)}`."]
+            yield self._text(" ".join([f"{describe_crash(crash, self._results)}.", *archive, *describe_limits(crash)]))
             if lines := format_operations(crash):
                 yield f"Its last file operations, of which `{_name_operations(crash)}` has more:"
                 yield self._block(_abridge_operations(crash, [line for line, _ in lines]))

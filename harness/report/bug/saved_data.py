@@ -17,7 +17,7 @@ from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.safety.archives import find_archive_problem
 from splitbrain.harness.stored_runs.crash_files import list_damaged_records, locate_archive, read_crashes
 from splitbrain.harness.stored_runs.run import SavedResults
-from splitbrain.harness.timeline.crash_choice import list_causes, list_preceding_crashes
+from splitbrain.harness.timeline.crash_choice import choose_reported_crashes, list_causes, list_preceding_crashes
 
 _FINAL_ARCHIVE = "final.tar.gz"
 _CHUNK_BYTES = 1 << 20
@@ -56,6 +56,7 @@ class SavedData:
         """Copy the intact archives of all crashes. Raises OSError."""
         self._run = run
         self._results = results
+        self._faults = results.fault_rows
         self._nodes = nodes
         self._directory = directory
         self._final: dict[str, NodeData | None] = {}
@@ -78,7 +79,7 @@ class SavedData:
         return crash
 
     def list_restarts(self, check: str) -> list[Restart]:
-        """Return a restart for each fault or exit before the check's violation, the most promising first."""
+        """Return a restart for each fault or exit before the check's violation. Later data has more of the harm."""
         firsts: list[Crash] = []
         for crash in list_preceding_crashes(self.crashes, self._results, check):
             if crash.no_data is None and not any(self._share_cause(first, crash) for first in firsts):
@@ -87,9 +88,17 @@ class SavedData:
         firsts.sort(key=lambda crash: (crash.has_exited, -crash.time))
         return [self._build_restart(crash) for crash in firsts]
 
+    def rank_suspicion(self, restart: Restart, check: str) -> float:
+        """Return 0 if the restart is that of the likeliest suspect, 1 for the next, and so on; infinity for others."""
+        suspects = choose_reported_crashes(self.crashes, self._results, check)
+        for rank, suspect in enumerate(suspects):
+            if suspect == restart.crash or self._share_cause(suspect, restart.crash):
+                return rank
+        return math.inf
+
     def _share_cause(self, first: Crash, second: Crash) -> bool:
-        causes = list_causes(first, self._results)
-        return first.node != second.node and any(row in causes for row in list_causes(second, self._results))
+        causes = list_causes(first, self._faults)
+        return first.node != second.node and any(row in causes for row in list_causes(second, self._faults))
 
     def _build_restart(self, first: Crash) -> Restart:
         next_crashes: dict[str, Crash] = {}

@@ -118,7 +118,12 @@ class BugReport:
         return None
 
     def _try(self, attempts: Sequence[_Attempt], limit_s: float) -> tuple[_Attempt, Verification]:
-        """Return the first attempt that shows the failure, or else the first of all."""
+        """Return the first attempt that shows the failure, or else the first that was tried.
+
+        The suspects go first: later data may show the failure too, but only as the result of an earlier recovery.
+        """
+        check = self._results.find_deciding_failure()
+        attempts = sorted(attempts, key=lambda attempt: self._saved.rank_suspicion(attempt.restart, check))
         deadline_s = time.monotonic() + limit_s
         remaining_s = limit_s
         misses: list[Verification] = []

@@ -337,7 +337,7 @@ def _render_events(
     if results is not None and results.verdict is Verdict.VALID:
         return ""
     excerpt = select_excerpt(run, signature, violation.end_ms / 1000 if violation and violation.end_ms else math.inf)
-    return render_timeline(excerpt, run) + (render_crashes(run, results) if results else "")
+    return render_timeline(excerpt, run) + (render_crashes(run, results, signature) if results else "")
 
 
 def _read_samples_by_node(directory: Path) -> dict[str, list[StatusSample]]:

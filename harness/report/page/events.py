@@ -6,7 +6,8 @@ import math
 from pathlib import Path
 
 from splitbrain.harness.environments.crash_recorder import Crash
-from splitbrain.harness.report.crash_text import describe_crash, describe_limits, format_operations
+from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.report.crash_text import ORDER_OF_SUSPECTS, describe_crash, describe_limits, format_operations
 from splitbrain.harness.report.html import escape_html
 from splitbrain.harness.report.page.document import encode_json
 from splitbrain.harness.safety.archives import find_archive_problem
@@ -17,6 +18,7 @@ from splitbrain.harness.stored_runs.crash_files import (
     read_crashes,
 )
 from splitbrain.harness.stored_runs.run import SavedResults
+from splitbrain.harness.timeline.crash_choice import choose_reported_crashes
 from splitbrain.harness.timeline.entry import TimelineEntry
 from splitbrain.harness.timeline.excerpt import Excerpt
 
@@ -55,22 +57,39 @@ def _render_row(classes: str, _node: str, *cells: str) -> str:
     return f'<div class="{classes}">{" ".join(f"<span>{escape_html(cell)}</span>" for cell in cells)}</div>'
 
 
-def render_crashes(run: Path, results: SavedResults) -> str:
-    """Return the section with the file operations before each crash, the latest first and open."""
-    parts: list[str] = []
-    for crash in reversed(read_crashes(run)):
-        notes = [] if crash.no_data else [_describe_archive(run, crash)]
-        lines = "\n".join(
-            f"<mark>{escape_html(line)}</mark>" if is_marked else escape_html(line)
-            for line, is_marked in format_operations(crash)
-        )
-        parts += [
-            f"<details{'' if parts else ' open'}><summary>{escape_html(describe_crash(crash, results))}</summary>",
-            f'<p class="note">{escape_html(" ".join([*notes, *describe_limits(crash)]))}</p>',
-            f'<pre class="operations" tabindex="0">{lines}</pre></details>' if lines else "</details>",
-        ]
+def render_crashes(run: Path, results: SavedResults, signature: Signature | None = None) -> str:
+    """Return the section with the file operations before each crash.
+
+    The suspects of the failure with that signature, by default of the first, come before the other crashes.
+    """
+    crashes = read_crashes(run)
+    suspects = []
+    if results.signatures:
+        signature = signature or results.signatures[0]
+        suspects = choose_reported_crashes(crashes, results.with_failure_first(signature), signature.checker)
+    others = [crash for crash in reversed(crashes) if crash not in suspects]
+
+    parts = [f'<p class="note">{ORDER_OF_SUSPECTS}</p>'] if len(suspects) > 1 else []
+    parts += [_render_crash(run, results, crash, is_open=crash is suspects[0]) for crash in suspects]
+    if suspects and others:
+        parts.append("<h3>Other crashes</h3>")
+    parts += [_render_crash(run, results, crash, is_open=False) for crash in others]
     parts += [f'<p class="note">{escape_html(sentence)}</p>' for sentence in list_damaged_records(run)]
     return f'<section class="evidence"><h2>The disk at the crashes</h2>{"".join(parts)}</section>' if parts else ""
+
+
+def _render_crash(run: Path, results: SavedResults, crash: Crash, is_open: bool) -> str:
+    notes = [] if crash.no_data else [_describe_archive(run, crash)]
+    lines = "\n".join(
+        f"<mark>{escape_html(line)}</mark>" if is_marked else escape_html(line)
+        for line, is_marked in format_operations(crash)
+    )
+    return (
+        f"<details{' open' if is_open else ''}><summary>{escape_html(describe_crash(crash, results))}</summary>"
+        + f'<p class="note">{escape_html(" ".join([*notes, *describe_limits(crash)]))}</p>'
+        + (f'<pre class="operations" tabindex="0">{lines}</pre>' if lines else "")
+        + "</details>"
+    )
 
 
 def _describe_archive(run: Path, crash: Crash) -> str:

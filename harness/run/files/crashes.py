@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from pathlib import Path
 
 import msgspec
@@ -23,8 +22,7 @@ from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.crash_files import locate_archive, locate_record, read_crashes
 from splitbrain.harness.stored_runs.run import SavedResults
-from splitbrain.harness.timeline.crash_choice import choose_crashes
-from splitbrain.harness.timeline.violation import find_violation_period
+from splitbrain.harness.timeline.crash_choice import ViolationTimes, choose_crashes, find_violation_times
 
 _CHECK_LIMIT_S = 3.0
 """The early check can be short: if it runs out of time, the crashes are kept until the complete check has decided."""
@@ -49,15 +47,14 @@ async def keep_crashes(
 async def _save_crashes(recorder: CrashRecorder, judgement: Judgement, cluster: Cluster, run: Path) -> None:
     environment = cluster.environment
     addresses = {node: environment.location(node).address for node in environment.nodes}
-    periods = _list_violation_periods(judgement, environment.origin)
+    violations = _list_violation_times(judgement, environment.origin)
     for node in sorted({row.node for row in judgement.exits}):
         await recorder.record(node)  # nothing may have started it again
-    chosen = []
-    for node, crashes in recorder.crashes.items():
-        chosen += choose_crashes(crashes, periods, served_s=cluster.served_ns.get(node, 0) / 1e9)
+    crashes = [crash for of_node in recorder.crashes.values() for crash in of_node]
+    served_s = {node: time_ns / 1e9 for node, time_ns in cluster.served_ns.items()}
 
     total_bytes = 0
-    for crash in sorted(chosen, key=lambda crash: -crash.time):  # the latest crashes get the room first
+    for crash in choose_crashes(crashes, judgement.faults, violations, served_s):  # the suspects get the room first
         no_data = crash.no_data or None
         if no_data is None and total_bytes >= MAX_BYTES:
             no_data = f"the run's archives reached the limit of {MAX_BYTES >> 20} MiB"
@@ -68,14 +65,14 @@ async def _save_crashes(recorder: CrashRecorder, judgement: Judgement, cluster: 
         save(locate_record(run, kept), kept)
 
 
-def _list_violation_periods(judgement: Judgement, origin: Origin | None) -> list[tuple[float, float]]:
-    """Return the period of each violation. An unknown verdict counts as a violation after the end of the run."""
+def _list_violation_times(judgement: Judgement, origin: Origin | None) -> list[ViolationTimes]:
+    """Return the times of each violation. An unknown verdict counts as a violation after the end of the run."""
     if not judgement.failed_checks:
-        return [(math.inf, math.inf)]
+        return [ViolationTimes()]
     # The timeline reads results only in their stored form.
     fields = {"verdict": judgement.verdict, "reason": judgement.reason, "checks": judgement.checks, "origin": origin}
     saved = msgspec.json.decode(msgspec.json.encode(fields), type=SavedResults)
-    return [find_violation_period(saved.with_failure_first(each), each.checker) for each in saved.signatures]
+    return [find_violation_times(saved.with_failure_first(each), each.checker) for each in saved.signatures]
 
 
 def remove_unless_failed(run: Path, verdict: Verdict) -> None:
