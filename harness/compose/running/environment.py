@@ -31,7 +31,7 @@ from splitbrain.harness.compose.running.clients import ServiceClients
 from splitbrain.harness.compose.running.containers import ServiceContainers
 from splitbrain.harness.compose.running.data import NodeData
 from splitbrain.harness.compose.running.helpers import HelperDependencies, ProjectHelpers
-from splitbrain.harness.compose.running.images import ensure_images
+from splitbrain.harness.compose.running.images import ensure_images, name_upgrade
 from splitbrain.harness.compose.running.lasting import LastingHelpers
 from splitbrain.harness.compose.running.ports import watch_published_ports
 from splitbrain.harness.compose.running.readiness import Readiness
@@ -163,7 +163,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         images = await ensure_images(self._engine, self.say, self._project)
         self.warnings.include(self._project.warnings)  # the builds may have added some
         if (upgrade := self._system.upgrade_image) is not None:
-            images[upgrade] = await require_image(self._engine, self.say, upgrade)
+            images[name_upgrade(self._project, upgrade)] = await require_image(self._engine, self.say, upgrade)
         for image in {*images.values()}:
             self._image_details[image] = await self._call_container("look at an image", image, calls.inspect_image)
         return images
@@ -171,8 +171,11 @@ class ComposeEnvironment(PodEnvironment, Deployment):
     def _image(self, node: Node) -> str:
         """Return the image of a node or a helper."""
         if node in self._upgraded and self._system.upgrade_image:
-            return self.images[self._system.upgrade_image]
+            return self.images[name_upgrade(self._project, self._system.upgrade_image)]
         return self.images[self._service_of[node]]
+
+    def _name_image(self, node: Node) -> str:
+        return self._image(node)  # the tag of a build would tell the user nothing
 
     def get_image_details(self, service: str) -> Model:
         """Return what the engine knows about the image of a node or a helper."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import re
@@ -24,6 +23,7 @@ from splitbrain.harness.compose.model.project import Project
 from splitbrain.harness.compose.running.registries import find_failed_login, list_pulled, prepare_variables
 from splitbrain.harness.environments.docker.base_image import has_containerd_store, require_image
 from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.local_image import normalize
 from splitbrain.harness.environments.docker.node_image import remove_unfinished
 from splitbrain.harness.environments.docker.resources import LABEL, remove_container
 from splitbrain.harness.environments.docker.tags import TAG_LABEL
@@ -118,46 +118,30 @@ def _read_content(client: DockerClient, image: str) -> Model:
 
 def _share_tags(project: Project, tags: Mapping[str, str]) -> dict[str, str]:
     """Given the tags of the services that build an image, add those of the services that only name such an image."""
-    by_image = {_normalize(name_image(project.model, name)): tag for name, tag in tags.items()}
-    images = {name: _normalize(name_image(project.model, name)) for name in project.services}
+    by_image = {normalize(name_image(project.model, name)): tag for name, tag in tags.items()}
+    images = {name: normalize(name_image(project.model, name)) for name in project.services}
     shared = {name: by_image[image] for name, image in images.items() if image in by_image}
     return {**shared, **tags}
 
 
-class LocalImage(NamedTuple):
-    """An image that the engine has. `details` is the engine's description."""
+class LocalName(NamedTuple):
+    """The `tag` of a service's image, which is ours if the image `is_built`."""
 
     tag: str
     is_built: bool
-    details: Model
 
 
-def find_local_images(project: Project) -> dict[str, LocalImage]:
-    """Return each service's image, without building or pulling it. Raises `UsageError` and `EnvironmentFailure`."""
-    return asyncio.run(DockerEngine().call("look at the images", partial(_inspect_images, project=project)))
-
-
-def _inspect_images(client: DockerClient, project: Project) -> dict[str, LocalImage]:
-    from docker.errors import NotFound
-
+def name_local_images(project: Project) -> dict[str, LocalName]:
+    """Return the name under which the engine has the latest image of each service."""
     services = project.services
     own_tags = {name: _describe_build(service)["image"] for name, service in services.items() if "build" in service}
     built = _share_tags(project, own_tags)
-    images = {}
-    for name, service in services.items():
-        tag = built.get(name) or service["image"]
-        try:
-            images[name] = LocalImage(tag, name in built, client.images.get(tag).attrs)
-        except NotFound:
-            raise UsageError(f"the engine lacks the image of {name}, which `splitbrain try` builds or pulls") from None
-    return images
+    return {name: LocalName(built.get(name) or service["image"], name in built) for name, service in services.items()}
 
 
-def _normalize(image: str) -> str:
-    """Return the same name for all spellings of an image, such as `redis` and `docker.io/library/redis:latest`."""
-    image = image.removeprefix("index.docker.io/").removeprefix("docker.io/").removeprefix("library/")
-    has_tag = ":" in image.rpartition("/")[2]  # an earlier colon precedes the port of a registry
-    return image if has_tag else f"{image}:latest"
+def name_upgrade(project: Project, image: str) -> str:
+    """Return the key of the upgrade's image among those of the services. The image `kv` is not the service `kv`."""
+    return normalize(image) if image in project.services else image
 
 
 class _BuildPlan:
@@ -277,7 +261,7 @@ class _BuildPlan:
     def _rebase(self, image: str, dependents: tuple[str, ...]) -> str | None:
         """If another service builds the image, add that build and return our tag."""
         for name, tag in self.list_team_tags():
-            if _normalize(image) != _normalize(tag):
+            if normalize(image) != normalize(tag):
                 continue
             is_cycle = _describe_build(self._project.all_services[name])["image"] in dependents
             if not is_cycle:

@@ -285,6 +285,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         for node in self.nodes:
             details = await self._call_engine("look at", node, lambda client, name: client.api.inspect_container(name))
             self._details[node] = details
+            self.images = {**self.images, node: details["Image"]}
             if proxies := ", ".join(_list_undeclared_proxies(details)):
                 problem = f"the container {self._hosts[node]} could bypass the fault through its proxy"
                 advice = f"create it without {proxies}, or allow these in {PASS_VARIABLE}"

@@ -47,7 +47,10 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         DISK: ("SYS_ADMIN", "SYS_CHROOT"),
         CLOCK: ("SYS_PTRACE",),
     }
+    _has_own_images = True
     upgrade_timeout_s = SHUTDOWN_TIMEOUT_S  # as with `docker stop`
+    _versioned_images: Sequence[str] = ()
+    """The ids of the images that make up the system's version. The images of the adapter's helpers do not."""
     _throttled: frozenset[Node] = frozenset()
     """The nodes whose throttling has to be measured, which is slow."""
 
@@ -74,6 +77,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
     async def _create_resources(self, image: str, published_on: str | None) -> None:
         """Pull the system's images if necessary, then create the network and the agents' containers."""
         self.images = await self._require_images()
+        self._versioned_images = list(self.images.values())
         await super()._create_resources(image, published_on)
 
     async def _require_images(self) -> dict[str, str]:
@@ -81,8 +85,8 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         return {name: await require_image(self._engine, self.say, name) for name in names}
 
     async def identify_images(self) -> Sequence[str]:
-        contents = {image: await identify_content(self._engine, image) for image in {*self.images.values()}}
-        return [contents[image] for image in self.images.values()]
+        contents = {image: await identify_content(self._engine, image) for image in {*self._versioned_images}}
+        return [contents[image] for image in self._versioned_images]
 
     async def _start_nodes(self) -> None:
         await gather_all(self._call_agent(node, "share") for node in self.nodes)
@@ -174,6 +178,10 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         )
 
     def _image(self, node: Node) -> str:
+        """Return the id of the node's image. A build may take its tag while the test runs."""
+        return self.images[self._name_image(node)]
+
+    def _name_image(self, node: Node) -> str:
         return str((node in self._upgraded and self._system.upgrade_image) or self._system.image)
 
     async def upgrade(self, node: Node) -> None:
@@ -181,7 +189,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         await self._replace_containers(node)
 
     def describe_version(self, node: Node) -> str:
-        return f"{self._image(node)} {super().describe_version(node)}".strip()
+        return f"{self._name_image(node)} {super().describe_version(node)}".strip()
 
     async def throttle(self, node: Node, quota_ms: float) -> None:
         """Set the quota of each of the node's own containers, and make `observe` measure it."""

@@ -13,4 +13,5 @@ The script, `reproduce.sh`, starts all nodes on the data that was saved at a cra
   such an adapter has `after_start`, the script can likewise confirm only an exit or a fatal log line.
 - Of a Compose project, only the nodes' own volumes are saved. So a wrong answer proves nothing if the nodes use a
   helper that has a volume. The project must be exported on a machine that has its images.
+- It starts only the images that the run has recorded, unless the reader chooses others (`images`).
 """

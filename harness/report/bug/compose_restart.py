@@ -20,7 +20,6 @@ from splitbrain.harness.compose.model.files import list_bind_sources, list_mount
 from splitbrain.harness.compose.model.mounts import Storage, locate_in_source
 from splitbrain.harness.compose.model.program import Model
 from splitbrain.harness.compose.model.startup import COMPLETED, needs_node
-from splitbrain.harness.compose.running.images import LocalImage
 from splitbrain.harness.compose.system import ComposeSystem, list_jobs
 
 
@@ -38,12 +37,13 @@ class Site(NamedTuple):
 class RestartPlan:
     """A plan of how a bug report restarts a Compose project.
 
-    `images` maps each service in the file to its image. `separates` must be as in the run; see `Storage`.
+    `images` maps each service in the file to the engine's description of its image.
+    `separates` must be as in the run; see `Storage`.
 
     Bind mounts in `model` still name the team's paths, so the caller must replace the paths. Raises `UsageError`.
     """
 
-    def __init__(self, system: ComposeSystem, site: Site, images: Mapping[str, LocalImage], separates: bool) -> None:
+    def __init__(self, system: ComposeSystem, site: Site, images: Mapping[str, Model], separates: bool) -> None:
         assert system.project is not None
         self._project = system.project
         self._system = system
@@ -71,7 +71,7 @@ class RestartPlan:
         listed = [posixpath.normpath(path) for path in self._system.data]
         declared = {}
         for name, image in self.images.items():
-            declared[name] = {posixpath.normpath(path) for path in image.details["Config"].get("Volumes") or ()}
+            declared[name] = {posixpath.normpath(path) for path in image["Config"].get("Volumes") or ()}
             if name in self._nodes:
                 declared[name].update(listed)
         copied = [Path(posixpath.normpath(self._project.file.parent / path)) for path in (".", *self._system.copied)]
@@ -169,6 +169,6 @@ class RestartPlan:
                     return f"the data of {node} in {path} was not saved"
         for helper in self.list_used_servers():
             has_volume = any(mount["type"] == "volume" for mount in self._list_writable(helper))
-            if has_volume or self.images[helper].details["Config"].get("Volumes"):
+            if has_volume or self.images[helper]["Config"].get("Volumes"):
                 return f"the data of the service {helper} was not saved"
         return None

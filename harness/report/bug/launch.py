@@ -33,13 +33,14 @@ class NoScriptError(Exception):
 
 @dataclass(frozen=True)
 class Draft:
-    """A report that is being written to `directory`."""
+    """A report that is being written to `directory`. `image_ids` is the stored run's `images`, and so untrusted."""
 
     test: Test
     system: System
     layout: Layout
     values: Values
     directory: Path
+    image_ids: Mapping[str, str]
 
     def quote(self, command: Sequence[str]) -> str:
         return " ".join(map(self.values.quote, command))

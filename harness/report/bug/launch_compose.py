@@ -5,17 +5,19 @@ from __future__ import annotations
 import json
 import math
 import shlex
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from splitbrain.harness.compose.model.program import Model
+from splitbrain.harness.compose.model.project import Project
 from splitbrain.harness.compose.model.services import describe_node, describe_service
 from splitbrain.harness.compose.model.startup import COMPLETED
-from splitbrain.harness.compose.running.images import find_local_images
+from splitbrain.harness.compose.running.images import name_local_images, name_upgrade
 from splitbrain.harness.compose.system import ComposeSystem
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.report.bug import launch_image
 from splitbrain.harness.report.bug.compose_restart import RestartPlan, Site
+from splitbrain.harness.report.bug.images import Image, ImageVariables, find_image
 from splitbrain.harness.report.bug.launch import Draft, Launch, NoScriptError, list_programs, read_commands
 from splitbrain.harness.report.bug.mounted_files import MountedFiles
 from splitbrain.harness.report.bug.saved_data import Restart
@@ -23,7 +25,7 @@ from splitbrain.harness.run.environment import choose_layers, needs_data
 from splitbrain.harness.systems.description import NodeDescription
 
 _MODEL = "compose.json"
-# `load_project` turns these marks into variables, after it has escaped every `$` of the model.
+# `load_project` turns these marks, and those of the images, into variables, after it has escaped every other `$`.
 _REPORT = "@REPORT@"
 _PROJECT = "@REPORT_PROJECT@"
 _LABELS = {"reproduce": _PROJECT}
@@ -46,13 +48,27 @@ def launch_compose(draft: Draft, restart: Restart) -> Launch:
     )
     separates = needs_data(draft.test, choose_layers(draft.test, system))
     try:
-        plan = RestartPlan(system, site, find_local_images(system.project), separates)
+        images = _find_images(draft, system.project)
+        plan = RestartPlan(system, site, {name: _get_details(name, images[name]) for name in images}, separates)
     except (EnvironmentFailure, UsageError) as error:
         raise NoScriptError(f"the project's volumes could not be determined: {error}") from error
     for volume in plan.model["volumes"].values():
         if volume.get("external"):
             raise NoScriptError(f"the project reads the external volume {volume['name']}, which was not saved")
-    return _ProjectWriter(draft, restart, plan).write(MountedFiles(draft, system.project, plan, _REPORT))
+    writer = _ProjectWriter(draft, restart, plan, system.project, images)
+    return writer.write(MountedFiles(draft, system.project, plan, _REPORT))
+
+
+def _find_images(draft: Draft, project: Project) -> dict[str, Image]:
+    names = name_local_images(project)
+    return {service: find_image(draft.image_ids.get(service), *name) for service, name in names.items()}
+
+
+def _get_details(service: str, image: Image) -> Model:
+    if image.details is None:
+        wanted = f"{service}, {image.id}" if image.id else service
+        raise UsageError(f"the engine lacks the image of {wanted}; load it, or let `splitbrain try` build or pull one")
+    return dict(image.details)
 
 
 def _name_holder(node: str) -> str:
@@ -60,7 +76,9 @@ def _name_holder(node: str) -> str:
 
 
 class _ProjectWriter:
-    def __init__(self, draft: Draft, restart: Restart, plan: RestartPlan) -> None:
+    def __init__(
+        self, draft: Draft, restart: Restart, plan: RestartPlan, project: Project, images: Mapping[str, Image]
+    ) -> None:
         self._draft = draft
         self._restart = restart
         self._plan = plan
@@ -69,9 +87,7 @@ class _ProjectWriter:
             self._services[node.location.name] = self._describe_node(node)
 
         self._programs = {node: self._list_programs_by_volume(node) for node in restart.data}
-        images = {service["image"] for service in self._services.values()}
-        self._built = {image.tag: name for name, image in plan.images.items() if image.is_built and image.tag in images}
-        self._pulled = sorted(images - self._built.keys())
+        self._variables = self._assign_images(project, images)
         client = draft.test.client_command
         self._client = plan.replicas[client.service][0] if client and client.service else None
 
@@ -80,8 +96,7 @@ class _ProjectWriter:
         model = {key: self._plan.model.get(key, {}) for key in ("networks", "volumes", "configs", "secrets")}
         model["services"] = self._services
 
-        lines = [draft.quote(["require_image", image]) for image in self._built]
-        lines += [draft.quote(["pull_image", image]) for image in self._pulled]
+        lines = self._variables.format_commands(draft.values.quote)
         lines += ["ignore_engine_proxies", f"create_network {draft.layout.subnet}"]
         lines += files.write(model)
         text = json.dumps(model, indent=1, ensure_ascii=False) + "\n"
@@ -103,9 +118,8 @@ class _ProjectWriter:
     # -- the model
 
     def _describe_service(self, name: str) -> Model:
-        image = self._plan.images[name]
-        service = describe_service(self._plan.model["services"][name], image.details, _LABELS)
-        service.update(image=image.tag, container_name=f"{_PROJECT}-{name}")
+        service = describe_service(self._plan.model["services"][name], self._plan.images[name], _LABELS)
+        service["container_name"] = f"{_PROJECT}-{name}"
         # A variable without a value would get that of the reader's shell.
         variables = service.get("environment", {})
         service["environment"] = {variable: value for variable, value in variables.items() if value is not None}
@@ -118,11 +132,21 @@ class _ProjectWriter:
         (command,) = read_commands(node, data)
         image = self._plan.images[name]
         holder = _name_holder(name)
-        service = describe_node(self._services[name], image.details, holder, None, command, node.read_variables())
-        service["image"] = launch_image.find_upgrade_image(self._draft, data) or image.tag
+        service = describe_node(self._services[name], image, holder, None, command, node.read_variables())
         if launch_image.needs_init(self._draft):
             service["init"] = True
         return service
+
+    def _assign_images(self, project: Project, images: Mapping[str, Image]) -> ImageVariables:
+        """Give each service the mark of its image's variable. The nodes get the first variables."""
+        by_replica = {name: images[service] for service, names in self._plan.replicas.items() for name in names}
+        variables = ImageVariables()
+        for name in dict.fromkeys([*self._draft.test.nodes, *self._services]):
+            image = by_replica[name]
+            if upgrade := launch_image.find_upgrade_image(self._draft, self._restart.data.get(name)):
+                image = launch_image.find_named_image(self._draft, name_upgrade(project, upgrade), upgrade)
+            self._services[name]["image"] = f"@{variables.add(image, name)}@"
+        return variables
 
     # -- commands
 
@@ -170,7 +194,7 @@ class _ProjectWriter:
     def _list_programs_by_volume(self, node: str) -> dict[str, set[str]]:
         """Return each of the node's volumes, with the files in it that the node's command may execute."""
         service = self._services[node]
-        image = self._plan.images[node].details["Config"]
+        image = self._plan.images[node]["Config"]
         entrypoint = service.get("entrypoint") or image.get("Entrypoint") or []
         command = service.get("command") or image.get("Cmd") or []
         directory = service.get("working_dir") or image.get("WorkingDir") or "/"
@@ -189,13 +213,7 @@ class _ProjectWriter:
     def _list_notes(self) -> Iterator[str]:
         yield launch_image.describe_engine(self._draft)
         yield "It needs Compose 2 or later. Its project has a random name and new volumes, and publishes no port."
-        if self._pulled:
-            yield launch_image.describe_images(self._pulled)
-        for image, service in self._built.items():
-            yield (
-                f"The image of {service} was built for the test, and is not included. Build it with the tag `{image}`, "
-                f"or ask the sender for the output of `docker save {image}`, and pass that to `docker load`."
-            )
+        yield from self._variables.list_notes()
         if self._plan.skipped:
             yield f"These services count as finished jobs, and do not run again: {', '.join(self._plan.skipped)}."
         yield "Only the volumes that belong to a single node were saved. All else begins as in a new project."

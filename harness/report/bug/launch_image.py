@@ -5,6 +5,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.report.bug.images import Image, ImageVariables, describe_image, find_image
 from splitbrain.harness.report.bug.launch import Draft, Launch, list_programs_in_data, read_commands
 from splitbrain.harness.report.bug.saved_data import NodeData, Restart
 from splitbrain.harness.run.environment import choose_layers
@@ -14,22 +16,39 @@ ENTRY = (". ./support/containers.sh", "enter_copy containers")
 
 
 def launch_image(draft: Draft, restart: Restart) -> Launch:
-    images = {str(draft.system.image)}
+    images = {name: find_named_image(draft, name, name) for name in _list_names(draft)}
+    variables = ImageVariables()
     network = ["ignore_engine_proxies", f"create_network {draft.layout.subnet}"]
     nodes = {}
     for node in draft.layout.nodes:
-        data = restart.data.get(node.location.name)
-        image = find_upgrade_image(draft, data) or str(draft.system.image)
-        images.add(image)
+        name = node.location.name
+        data = restart.data.get(name)
+        original = str(draft.system.image)
+        variable = variables.add(images[find_upgrade_image(draft, data) or original], name)
+        setup_variable = variables.add(images[original], name) if node.read_setup_commands() else variable
         network.append(format_holder(draft, node))
-        nodes[node.location.name] = _format_node(draft, node, data, image)
+        nodes[name] = _format_node(draft, node, data, variable, setup_variable)
 
-    checks = [draft.quote(["pull_image", image]) for image in sorted(images)]
-    notes = [describe_engine(draft), describe_images(sorted(images))]
-    return Launch(ENTRY, [*checks, *network], nodes, notes, read_prefixes=list_read_prefixes(draft))
+    preparation = [*variables.format_commands(draft.values.quote), *network]
+    notes = [describe_engine(draft), *variables.list_notes()]
+    return Launch(ENTRY, preparation, nodes, notes, read_prefixes=list_read_prefixes(draft))
 
 
-def _format_node(draft: Draft, node: NodeDescription, data: NodeData | None, image: str) -> list[str]:
+def _list_names(draft: Draft) -> list[str]:
+    return [name for name in (draft.system.image, draft.system.upgrade_image) if name]
+
+
+def find_named_image(draft: Draft, key: str, name: str) -> Image:
+    """Return the image that the run has recorded under this key. The engine can only add a better source."""
+    try:
+        return find_image(draft.image_ids.get(key), name)
+    except (EnvironmentFailure, UsageError):
+        return describe_image(draft.image_ids.get(key), name)
+
+
+def _format_node(
+    draft: Draft, node: NodeDescription, data: NodeData | None, image_variable: str, setup_variable: str
+) -> list[str]:
     name = node.location.name
     options = ["--workdir", node.location.directory]
     for variable, value in node.read_variables().items():
@@ -39,17 +58,21 @@ def _format_node(draft: Draft, node: NodeDescription, data: NodeData | None, ima
 
     lines = []
     for program, *arguments in node.read_setup_commands():
-        words = [*options, "--entrypoint", program, str(draft.system.image), *arguments]
-        lines.append(f"run_container {draft.quote(words)}")
+        words = _quote_run(draft, [*options, "--entrypoint", program], setup_variable, arguments)
+        lines.append(f"run_container {words}")
 
     commands = read_commands(node, data)
     containers = [name, *(f"{name}.{index}" for index in range(1, len(commands)))]
     for container, command in zip(containers, commands, strict=True):
-        lines.append(f"create_container {draft.quote([container, *options, image, *command])}")
+        lines.append(f"create_container {_quote_run(draft, [container, *options], image_variable, command)}")
     if data is not None:
         lines.append(shlex.join(["restore_volume", ".", data.archive.name, *list_programs_in_data(node, commands)]))
     lines += [shlex.join(["start_container", container]) for container in containers]
     return lines
+
+
+def _quote_run(draft: Draft, options: Sequence[str], image_variable: str, arguments: Sequence[str]) -> str:
+    return f'{draft.quote(options)} "${image_variable}" {draft.quote(arguments)}'.rstrip()
 
 
 def find_upgrade_image(draft: Draft, data: NodeData | None) -> str | None:
@@ -80,8 +103,3 @@ def describe_engine(draft: Draft) -> str:
         "It needs Linux, Python 3, and a Docker Engine on the same machine that is not rootless. "
         f"The subnet {draft.layout.subnet} must be free, since the data may name the nodes' addresses."
     )
-
-
-def describe_images(images: Sequence[str]) -> str:
-    names = ", ".join(f"`{image}`" for image in images)
-    return f"It pulls these images unless the engine has them: {names}. Supply a private image with `docker load`."

@@ -60,7 +60,7 @@ class BugReport:
         self._saved = SavedData(run, self._results, test.nodes, directory)
         self._layout = choose_layout(test, self._system, self._saved, run, directory)
         self._values = Values(self._system, self._layout.nodes, run, self._results, directory, test.client or None)
-        self._draft = Draft(test, self._system, self._layout, self._values, directory)
+        self._draft = Draft(test, self._system, self._layout, self._values, directory, self._results.images)
 
     def write(self, verify_limit_s: float | None) -> Summary:
         """Write the report. With a time limit, first try which crash's data shows the failure."""

@@ -57,6 +57,19 @@ class Own(RestartedStore):
         lines = f"map(json.loads, open('{{node.data}}/log'))"
         return ["python3", "-c", f"import json; print(dict({{lines}}).get({{key}}))"]
 """
+ENTRY_POINT_ADAPTER = """
+class Own(RestartedStore):
+    image = "{image}"
+    port = 7000
+
+    def setup_commands(self, node, nodes):
+        return [["sh", "-c", "mkdir conf && touch conf/node.conf"]]
+
+    def command(self, node, nodes):
+        return ["n1", "0.0.0.0", "7000", "none"]
+"""
+NAMED = ("service", "adapter")
+"""What may name an image by a tag."""
 COMPOSE_ADAPTER = """
 from splitbrain import ComposeSystem
 
@@ -126,6 +139,10 @@ def finish(script, status):
     return output
 
 
+def read_images(directory):
+    return json.loads((directory / "run" / "results.json").read_text())["images"]
+
+
 def write_files(directory, files):
     for name, text in files.items():
         (directory / name).parent.mkdir(exist_ok=True)
@@ -188,11 +205,74 @@ def test_replicas_of_a_built_image_are_asked_through_the_adapter(tmp_path, image
     report = export(tmp_path, system, options=LOST_WRITE)
     assert "kv-3: read(" in finish(start(report), 1)
 
-    built = json.loads((report / "compose.json").read_text())["services"]["kv-1"]["image"]
+    built = read_images(tmp_path)["kv"]
     assert built in (report / "README.md").read_text()
     docker("rmi", built)
     assert built in finish(start(report), 2)
     assert not (export(tmp_path, system, "without-image") / "reproduce.sh").exists()
+
+
+@pytest.fixture
+def build_server(tmp_path, image):
+    """Return a function that builds the server under one tag, with or without its bug, and returns the id."""
+    tag = f"{image}-{secrets.token_hex(4)}"
+    built = []
+
+    def build(bug):
+        shutil.copy(SERVER, tmp_path)
+        lines = [f"FROM {image}", f"LABEL test={tag}", f"COPY {SERVER.name} /server.py"]
+        lines += [f'ENTRYPOINT ["python3", "/server.py", "{bug}"]', 'CMD ["n1", "0.0.0.0", "7000", "none"]']
+        (tmp_path / "Dockerfile").write_text("\n".join(lines))
+        built.extend(docker("build", "--quiet", "--tag", tag, tmp_path))
+        docker("tag", tag, f"{tag}-{bug}")  # some engines delete an image that loses its only tag
+        return built[-1]
+
+    build.tag = tag
+    yield build
+    if left := docker("images", "--quiet", "--filter", f"label=test={tag}"):
+        docker("rmi", "--force", *dict.fromkeys(left))
+
+
+@pytest.mark.parametrize("kind", ["built", *(pytest.param(kind, marks=pytest.mark.rotated) for kind in NAMED)])
+def test_the_script_starts_the_build_that_failed_unless_the_reader_chooses_another(tmp_path, build_server, kind):
+    build_server("exit")
+    system = COMPOSE
+    source = {"build": "."} if kind == "built" else {"image": build_server.tag}
+    write_project(tmp_path, {"kv": source}, {"nodes": ["kv"], "port": 7000, "client": ["python3", "client.py"]})
+    if kind == "adapter":
+        (tmp_path / "own.py").write_text(ADAPTER.read_text() + ENTRY_POINT_ADAPTER.format(image=build_server.tag))
+        system = ("--system", "own.py:Own", "--nodes", "1")
+    fail(tmp_path, system, "--workload register", steps=RESTART[:-1])
+    (recorded,) = read_images(tmp_path).values()
+    early = export(tmp_path, system[:2], "early")
+
+    fixed = build_server("none")
+    if kind == "built":
+        assert run(tmp_path, "run", *system, "--nemesis", "none", "--time-limit", "0.1").returncode != 1
+    late = export(tmp_path, system[:2], "late")
+    for report in (early, late):
+        assert recorded not in finish(start(report), 1)
+    verdict = finish(start(late, REPRODUCE_IMAGE_1=build_server.tag), 0).splitlines()[-1]
+    assert fixed in verdict
+    assert recorded in verdict
+
+    docker("rmi", "--force", recorded)
+    for report in (early, export(tmp_path, system[:2], "gone")):
+        assert f"docker save {recorded}" in finish(start(report), 2)
+
+
+@pytest.mark.parametrize("stored", [{}, {"kv": "registry.invalid/kv"}], ids=["earlier release", "no id"])
+def test_without_a_recorded_id_the_reader_must_choose_the_image(team, tmp_path, image, stored):
+    directory = Path(shutil.copytree(team, tmp_path / "team", symlinks=True))
+    results = json.loads((directory / "run/results.json").read_text())
+    del results["images"]["kv"]
+    results["images"] |= stored
+    (directory / "run/results.json").write_text(json.dumps(results))
+    report = export_with_key(directory, "unrecorded")
+    assert "registry.invalid" not in (report / "reproduce.sh").read_text()
+    assert "REPRODUCE_IMAGE_1" in finish(start(report, **SECRETS), 2)
+    if not stored:
+        assert image in finish(start(report, REPRODUCE_IMAGE_1=image, **SECRETS), 1).splitlines()[-1]
 
 
 @pytest.mark.rotated

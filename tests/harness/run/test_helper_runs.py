@@ -28,7 +28,10 @@ def test_a_helper_may_have_its_own_image(tmp_path):
         f"files=FILES, image={find_shell_image()!r}, setup_commands=['touch set-up'], ready_command='test -e set-up'"
     )
     adapter = declare(tmp_path, f"helpers = {{'store': Helper({command}, 8000, {fields})}}")
-    assert run(tmp_path, adapter, f"--env docker {QUIET}")["verdict"] == "valid"
+    results = run(tmp_path, adapter, f"--env docker {QUIET}")
+    assert results["verdict"] == "valid"
+    assert len({*results["images"].values()}) == 2, "the helper's and the nodes'"
+    assert results["images"][find_shell_image()].startswith("sha256:")
     assert "starting store" in (tmp_path / "run" / "helper-logs" / "store.log").read_text()
 
 

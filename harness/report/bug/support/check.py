@@ -422,7 +422,8 @@ def main() -> None:
     for observer in observers:
         _print_answers(symptom, observer)
         _print_log(symptom, observer, verdict)
-    print(f"{LABELS[verdict.status]}: {verdict.reason}")
+    other_images = _read_end(STATE / "other-images").splitlines()
+    print(f"{LABELS[verdict.status]}: {'; '.join([verdict.reason, *other_images])}")
     (STATE / "verdict").write_text(str(verdict.status))
 
 

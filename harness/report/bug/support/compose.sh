@@ -19,9 +19,9 @@ load_project() {
     case $(finish $compose_program version --short 2>/dev/null) in
     '' | 1.*) give_up "Docker Compose 2 or later is not installed" ;;
     esac
-    # The file has all values as the services get them, so Compose must expand only the two marks.
+    # The file has all values as the services get them, so Compose must expand only the marks.
     # shellcheck disable=SC2016
-    LC_ALL=C sed -E 's/\$/$$/g; s/@(REPORT|REPORT_PROJECT)@/${\1}/g' "$1" >.state/compose.json
+    LC_ALL=C sed -E 's/\$/$$/g; s/@(REPORT|REPORT_PROJECT|REPRODUCE_IMAGE_[0-9]+)@/${\1}/g' "$1" >.state/compose.json
     compose up --no-start
 }
 

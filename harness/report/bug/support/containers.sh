@@ -29,16 +29,47 @@ remove_labelled() {
     [ -z "$labelled" ] || finish docker $2 $labelled >/dev/null
 }
 
-has_image() {
-    finish docker image inspect "$1" >/dev/null 2>&1
+# find_image NAME: print the id of an image, or fail if the engine does not have it.
+find_image() {
+    finish docker image inspect --format '{{.Id}}' -- "$1" 2>/dev/null
 }
 
-require_image() {
-    has_image "$1" || give_up "the image $1 is missing; README.md says how to supply it"
+# fetch_image NAME: the same, but pull an image that is missing. So no tag of the reader's moves.
+fetch_image() {
+    find_image "$1" >/dev/null || timeout --foreground 1800 docker pull -- "$1" >&2 || return
+    find_image "$1"
 }
 
-pull_image() {
-    has_image "$1" || timeout --foreground 1800 docker pull "$1" >&2 || require_image "$1"
+# choose_image VARIABLE ID [SOURCE]: set the variable to the image that the test ran, which has this id and may be
+# pulled from SOURCE. If the reader has set the variable, use that image instead, and let the verdict say so. ID is
+# empty if the test did not record it.
+choose_image() {
+    other_build="set $1 to the name of the image that you want to try"
+    if chosen=$(printenv "$1") && [ -n "$chosen" ]; then
+        image=$(fetch_image "$chosen") || give_up "the image $chosen, which $1 names, is missing"
+        if [ -z "$2" ]; then
+            echo "$1 is $chosen ($image), which may not be the image of the test" >>.state/other-images
+        elif [ "$image" != "$2" ]; then
+            echo "$1 is $chosen ($image), and not the recorded image $2" >>.state/other-images
+        fi
+    elif [ -z "$2" ]; then
+        give_up "the test has not recorded which image it ran; $other_build"
+    elif ! image=$(find_recorded_image "$2" "${3:-}"); then
+        give_up "the image $2, which the test ran, is missing; ask the sender for the output of" \
+            "\`docker save $2\`, and pass that to \`docker load\`; or $other_build"
+    fi
+    export "$1=$image"
+}
+
+# find_recorded_image ID SOURCE: print the id under which this engine has the image, or fail.
+find_recorded_image() {
+    find_image "$1" >/dev/null && echo "$1" && return
+    case $2 in
+    '') return 1 ;;
+    # A digest names the content too, whereas the id of that content depends on how an engine stores its images.
+    *@sha256:*) fetch_image "$2" ;;
+    *) [ "$(fetch_image "$2")" = "$1" ] && echo "$1" ;;
+    esac
 }
 
 # ignore_engine_proxies: from now on, do without the proxies and logins in the reader's settings of Docker.

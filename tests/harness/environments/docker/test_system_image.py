@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from pathlib import Path
 
 import pytest
@@ -100,6 +101,29 @@ def test_every_fault_from_outside_works_on_a_static_program(scratch_image: str, 
     environment.run(main)
     assert things_labelled({RUN_LABEL: environment._run_name}) == []
     assert {Capability.SLOW, Capability.CLOCK, Capability.DISK}.isdisjoint(environment.capabilities)
+
+
+def test_a_new_container_of_a_node_has_the_recorded_image_whatever_became_of_its_tag(scratch_image: str) -> None:
+    class Tagged(StaticGossip):
+        image = f"splitbrain-test-moved:{secrets.token_hex(4)}"
+
+    environment = PodEnvironment(("n1",), print, Tagged())
+    on_engine(lambda client: client.images.get(scratch_image).tag(Tagged.image))
+
+    async def main() -> None:
+        try:
+            try:
+                await environment.setup()
+            finally:
+                on_engine(lambda client: client.api.remove_image(Tagged.image))
+            await environment.kill("n1")
+            await environment.wipe("n1")
+            await environment.start("n1")
+            await hear(environment, {"n1": ""})
+        finally:
+            await environment.teardown()
+
+    environment.run(main)
 
 
 @pytest.mark.slow
