@@ -153,6 +153,7 @@ class _Register:
         self._last_reader = {observation.value: observation.operation for observation in self.observations}
         self._write_counts = Counter([initial, *(write.value for write in writes)])
         self.writes = [self._complete_when_read(write) for write in writes]
+        self._last_sign_ranks = self._find_last_signs(writes)
         self._writes_by_value = defaultdict[Hashable, list[Operation]](list)
         for write in self.writes:
             self._writes_by_value[write.value].append(write.operation)
@@ -161,6 +162,19 @@ class _Register:
         self._replacement_ranks: dict[Hashable, int] = {}
         updates = (write.operation for write in writes if counts_versions)
         self._versioned = [op for op in updates if op.returned and op.version is not None]
+
+    def _find_last_signs(self, writes: Sequence[Update]) -> dict[Hashable, int]:
+        """Return the last rank at which each value is known to have been retained.
+
+        A reader shows that of its own value, and of the values on which a series of cas operations has built it.
+        """
+        ranks = {value: reader.return_rank for value, reader in self._last_reader.items()}
+        for write in reversed(writes):
+            op = write.operation
+            if op.f == "cas" and op.status == "ok" and self._write_counts[write.value] == 1:
+                expected = cas_argument(op)[0]
+                ranks[expected] = max(ranks.get(expected, -1), ranks.get(write.value, -1))
+        return ranks
 
     def _complete_when_read(self, write: Update) -> Update:
         """Return the write as completed when its value was first read, if that was before its own return."""
@@ -305,13 +319,14 @@ class _Register:
     def _find_oldest_retained_write_time(self, read: Operation, missed: Sequence[Update]) -> float:
         """Return the completion time of the oldest missed write that the system is known to have retained, or infinity.
 
-        A write that is read later vouches for the writes that it has overwritten, but only back to the last fault: a
+        A write that shows later vouches for the writes that it has overwritten, but only back to the last fault: a
         node that restarts without its data also accepts new writes.
         """
         times = [return_time(write.operation) for write in missed]
         if self._versions_continue(read, missed):
             return times[0]
-        seen_later = next((write for write in missed if self._is_read_after(write, read)), None)
+        retained = (write for write in missed if self._last_sign_ranks.get(write.value, -1) > read.return_rank)
+        seen_later = next(retained, None)
         if seen_later is None:
             return inf
         fault_time = self._last_fault_before(return_time(seen_later.operation))

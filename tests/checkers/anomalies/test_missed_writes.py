@@ -132,6 +132,18 @@ def test_a_register_that_ignores_more_writes_than_are_compared_loses_them():
     assert find_rules(ops, "register") == {"lost write"}
 
 
+@pytest.mark.parametrize(("last_read", "expected"), [(3, "stale read"), (None, "lost write")])
+def test_a_write_is_not_lost_if_a_value_that_was_built_on_it_is_read_later(last_read, expected):
+    ops = [
+        Operation(process=0, f="write", value=1, call_time=0, return_time=1),
+        Operation(process=1, f="read", result=None, call_time=10, return_time=HEAL_MS + 1),  # of a paused node
+        Operation(process=0, f="cas", value=(1, 2), call_time=20, return_time=21),
+        Operation(process=0, f="cas", value=(2, 3), call_time=30, return_time=31),
+        Operation(process=0, f="read", result=last_read, call_time=HEAL_MS + 10, return_time=HEAL_MS + 11),
+    ]
+    assert find_rules(ops, "cas-register") == {expected}
+
+
 @pytest.mark.parametrize(("last_update", "expected"), [([("erase", None)], "lost write"), ([], "stale read")])
 def test_a_value_that_an_erase_restores_does_not_come_from_a_second_copy(last_update, expected):
     steps = [("write", 1), ("read", None), ("read", None), ("write", 2), ("read", 2), *last_update, ("read", None)]
