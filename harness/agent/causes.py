@@ -1,7 +1,7 @@
 """Find the lines of a process's output that say why it exited, or what went wrong.
 
-The last line rarely does: a stack trace, a usage text or a farewell follows the cause. The result is only quoted. No
-verdict or signature depends on it.
+The last line rarely does: a stack trace, a usage text or a farewell follows the cause. Verdicts quote the line, and
+it gives an exit its title if the output has no report in a known format; see `reports`.
 """
 
 from __future__ import annotations
@@ -40,13 +40,21 @@ _FAREWELL = (
     r"(?i)(^|[]:|#*\"-]|\b(error|fatal|warn))\s*([a-z]+ ){0,4}"
     r"(exit(ing|ed| code| status)|aborting|aborted|shut(ting|s)? ?down|stopp(ed|ing)|terminating|(good)?bye)\b"
     r"(?!.*(: [a-z/]+\b(?!=)|because|due to|\berr(or)?\"?[=:]))|--help|non-unwinding panic|that cannot unwind"
+    r"|crash dump is being written"
 )
 # A level below that of a warning, such as `INFO`, `[INF]` or `"level":"debug"`.
-_ROUTINE = r"\b(?:TRACE|DEBUG|INFO|NOTICE|LOG)\b|\[(?:INF|DBG|Note|System)\]|level\"?[=:]\"?(?:info|debug)| [ID] \| "
+_ROUTINE = (
+    r"\b(?:TRACE|DEBUG|INFO|NOTICE|LOG)\b|\[(?:INF|DBG|Note|System)\]|level\"?[=:]\"?(?:info|debug)| [ID] \| | [IV]> "
+)
 # For example `cannot open wal`, `[FTL] bad state` or `E0701 10:00:00 bad state`.
 _ERROR = (
     r"(?i:error|exception|fatal|panic|assert|\b(fail|corrupt|invalid|refus|denied|mismatch|cannot|can't|could not"
     r"|unable|no such|crit))|\[(ERR|FTL)\]| [CE] \| |^[EF]\d{4} |^[\w.]+\.[A-Z]\w+: "
+)
+# For example `ERROR`, `[ERR]`, `"level":"error"` or `Error: `.
+_ERROR_LEVEL = (
+    r"\b(?:ERROR|FATAL|PANIC|CRITICAL|SEVERE)\b|\[(?:ERR|FTL|error)\]|level\"?[=:] ?\"?(?:error|fatal)"
+    r"| [CE] \| | [EF!]> |^[EF]\d{4,8} |^(?i:error|fatal)\b"
 )
 _WARNING = r"(?i:\bwarn)|\[WRN\]| W \| "
 # For example `truncating the log` or `rolled back 3 entries`.
@@ -108,7 +116,7 @@ def _find_fault(latest: Sequence[str], has_crashed: bool) -> str | None:
     routine_lines_left = _MAX_LINES_OF_OTHER_THREADS if has_crashed else 0
     from_shell = None
     for index, line in enumerate(latest):
-        if re.search(_ROUTINE, line) and not line.startswith("---"):  # not a heading: `--- INFO OUTPUT ---`
+        if is_routine(line):
             routine_lines_left -= 1
             if routine_lines_left < 0:
                 break
@@ -121,6 +129,29 @@ def _find_fault(latest: Sequence[str], has_crashed: bool) -> str | None:
             before = latest[index : index + 1 + _MAX_LINES_FROM_ASSERTION]
             return next((earlier for earlier in before if re.search(_FAILED_ASSERTION, earlier)), line)
     return from_shell
+
+
+def has_error_level(line: str) -> bool:
+    """Return whether the program itself calls the line an error. Mere words such as "failed" are too common."""
+    return bool(re.search(_ERROR_LEVEL, line[:_MAX_LENGTH])) and not is_routine(line[:_MAX_LENGTH])
+
+
+def is_routine(line: str) -> bool:
+    """Return whether the line has a level below that of a warning."""
+    return bool(re.search(_ROUTINE, line)) and not line.startswith("---")  # not a heading: `--- INFO OUTPUT ---`
+
+
+def count_routine_lines(text: str) -> int:
+    return sum(map(is_routine, text.split("\n")))
+
+
+def is_farewell(line: str) -> bool:
+    """Return whether the line says that the process ends, but not why."""
+    return re.search(_FAREWELL, line) is not None
+
+
+def looks_like_error(line: str) -> bool:
+    return bool(re.search(_ERROR, line)) and not is_routine(line) and not is_farewell(line)
 
 
 def rate_line(line: str) -> int:

@@ -12,13 +12,14 @@ from typing import NamedTuple
 
 from .causes import find_cause
 from .measurements import CRASH_SIGNALS, MAX_LAST_LINES, Panic, ProcessExit
+from .reports.exits import explain_exit
+from .reports.formats import has_outside_cause, is_about_memory, normalize
 
 MAX_OUTPUT_BYTES = 4 << 20
 """How much of the end of its output is searched. Go may print the stacks of thousands of goroutines."""
 _MAX_SILENCE_S = 1.0
 _MAX_MESSAGE_LENGTH = 500
 
-_COLOUR = r"\x1b\[[\d;]*m"
 _INDENTED = r"(?:[ \t].*\n)*+"
 _MESSAGE = r"(?:.*\n){1,30}?"
 _LONG_MESSAGE = rf"{_MESSAGE}[ \t].*\n\Z"
@@ -29,11 +30,6 @@ _GO_STACK = r"[ \t].*|goroutine \d+ .*|\S+\(.*\)|created by .*|\.\.\..*|\w+ +0x[
 _JVM_STACK = rf"{_MESSAGE}[ \t]+(?:at |\.\.\. ).*\n{_INDENTED}"
 _IGNORED_EXCEPTION = rf"^Exception ignored .*\nTraceback .*\n{_INDENTED}.*\n"
 """What Python prints for an error in a destructor, often while it exits: "Exception ignored in: ..." and a trace."""
-
-# For example `fatal error: out of memory` or `memory allocation of 64 bytes failed`.
-_OUT_OF_MEMORY = r"(?i:out of memory|cannot allocate memory)|MemoryError|AllocError|memory allocation of \d+ bytes"
-_OTHER_CAUSES = r"^SIGQUIT|^KeyboardInterrupt|^ModuleNotFoundError|(?i:address already in use)"
-"""A signal from outside, such as "SIGQUIT: quit", or a machine on which the program cannot start."""
 
 
 class _Runtime(NamedTuple):
@@ -106,27 +102,46 @@ _RUNTIMES = (
 
 def add_output(ending: ProcessExit, output: str, silent_s: float = 0.0) -> ProcessExit:
     """Return the exit with what the end of that process's own output says, which it printed `silent_s` earlier."""
-    lines = [line.rstrip() for line in re.sub(_COLOUR, "", output).split("\n") if line.strip()]
-    text = re.sub(_IGNORED_EXCEPTION, "", "".join(f"{line}\n" for line in lines), flags=re.MULTILINE)
-    last_lines = tuple(line.strip() for line in lines[-MAX_LAST_LINES:])
+    whole = normalize(output)
+    text = re.sub(_IGNORED_EXCEPTION, "", whole, flags=re.MULTILINE)
+    last_lines = tuple(line.strip() for line in whole.split("\n")[-MAX_LAST_LINES - 1 : -1])
     ending = ending._replace(last_lines=last_lines, cause=find_cause(text, ending.code in CRASH_SIGNALS))
-    headers = [(header.start(), each) for each in _RUNTIMES for header in re.finditer(f"(?m)^(?:{each.header})", text)]
-    if ending.is_foreign or not headers:
+    if ending.is_foreign:
         return ending
-    start, runtime = max(headers, key=lambda header: header[0])
-    report = re.match(runtime.report, text[start:])
-    if report is None or _was_survived(runtime, report, ending.code, silent_s):
-        return ending
-    if re.search(_OUT_OF_MEMORY, re.sub(r"(?m)^[ \t]+[^ \t|].*", "", report[0])):  # not in quoted source code
+    last = _find_last_report(text, ending.code, silent_s)
+    if last is not None and is_about_memory(last.match[0]):
         return ending._replace(is_out_of_memory=True)
-    if ending.code not in runtime.statuses or re.search(_OTHER_CAUSES, report[0], re.MULTILINE):
-        return ending
+    if last is None or ending.code not in last.runtime.statuses or has_outside_cause(last.match[0]):
+        return ending._replace(report=explain_exit(ending, text))
+    panic = Panic(last.runtime.name, _quote(last.match))
+    ending = ending._replace(panic=panic, cause=panic.message)
+    return ending._replace(report=explain_exit(ending, text, last.start))
+
+
+class _LastReport(NamedTuple):
+    runtime: _Runtime
+    start: int
+    match: re.Match[str]
+
+
+def _find_last_report(text: str, status: int, silent_s: float) -> _LastReport | None:
+    """Return the last report of a runtime, unless the process has survived it."""
+    headers = [(header.start(), each) for each in _RUNTIMES for header in re.finditer(f"(?m)^(?:{each.header})", text)]
+    if not headers:
+        return None
+    start, runtime = max(headers, key=lambda header: header[0])
+    match = re.match(runtime.report, text[start:])
+    if match is None or _was_survived(runtime, match, status, silent_s):
+        return None
+    return _LastReport(runtime, start, match)
+
+
+def _quote(report: re.Match[str]) -> str:
     message = report.groupdict().get("message") or re.sub(r"\A(.*):\n", r"\1: ", report[0]).partition("\n")[0]
     # Go may say only "fatal error: fault", and then "[signal SIGSEGV: segmentation violation code=0x1 ...]".
     if signal := re.match(r"fatal error: .*\n(\[signal .*)", report[0]):
         message += f" {signal[1]}"
-    panic = Panic(runtime.name, message[:_MAX_MESSAGE_LENGTH])
-    return ending._replace(panic=panic, cause=panic.message)
+    return message[:_MAX_MESSAGE_LENGTH]
 
 
 def _was_survived(runtime: _Runtime, report: re.Match[str], status: int, silent_s: float) -> bool:

@@ -3,7 +3,7 @@
     SPLITBRAIN_PASS_ENV="KV_* RUST_LOG"
 
 A process gets the basic variables of its own machine (`agent.variables`) or the variables of its image, then the
-variables that the user passes, and last the variables that the adapter or the Compose file sets.
+defaults below and the variables that the user passes, and last the variables that the adapter or the Compose file sets.
 """
 
 from __future__ import annotations
@@ -19,6 +19,9 @@ from splitbrain.harness.safety.escape import short
 
 PASS_VARIABLE = "SPLITBRAIN_PASS_ENV"
 PASS_HINT = f'if a node needs more variables of your shell, name them, as in {PASS_VARIABLE}="KV_* RUST_LOG"'
+
+DEFAULT_VARIABLES: Mapping[str, str] = {"RUST_BACKTRACE": "1"}
+"""The title of a panic needs its backtrace, and must not depend on the shell."""
 
 _PATTERN = r"[\w.*?!\[\]-]+"
 """A name or a glob pattern, such as `RUST_LOG` or `KV_[AB]*`."""
@@ -38,18 +41,19 @@ def read_passed_variables() -> dict[str, str]:
     """Return the variables that the user passes. Raises `UsageError`.
 
     A basic variable must be named in full, so that `*` does not replace the PATH of an image or of another machine.
+    The same holds for the `DEFAULT_VARIABLES`.
     """
     patterns = read_patterns()
     if not patterns:
         return {}
     matching = select_variables(read_user_variables(), patterns)
-    basic = select_variables(matching)
+    basic = {*select_variables(matching), *DEFAULT_VARIABLES}
     return {name: value for name, value in matching.items() if name not in basic or name in patterns}
 
 
 def add_passed_variables(chosen: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables that the user passes, overridden by those of the adapter or of the Compose file."""
-    return {**read_passed_variables(), **chosen}
+    """Return the defaults and the variables that the user passes, overridden by the adapter or the Compose file."""
+    return {**DEFAULT_VARIABLES, **read_passed_variables(), **chosen}
 
 
 def omit_basic(names: Iterable[str]) -> list[str]:

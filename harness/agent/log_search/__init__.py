@@ -1,6 +1,7 @@
-"""Search the logs of a node for `System.fatal_log_patterns`: each byte once, while the logs are written.
+"""Search the logs of a node for panics and for `System.fatal_log_patterns`: each byte once, while it is written.
 
     literals    the text without which a pattern cannot match, so that most lines need no regular expression
+    excerpts    the search for panics and similar reports, which have several lines
     stream      the search of a stream of bytes, and its result
     files       the search of files that grow, and that their program may rotate, empty or delete
     journal     the search of the output of a systemd unit

@@ -36,7 +36,9 @@ class _Creations:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._libc = ctypes.CDLL(None)
-        self._descriptor: int = self._libc.inotify_init1(os.O_CLOEXEC | os.O_NONBLOCK)
+        # A user has only 128 instances of inotify, and a program does not replace the file that is its output.
+        is_output = path.name == "node.log"
+        self._descriptor: int = -1 if is_output else self._libc.inotify_init1(os.O_CLOEXEC | os.O_NONBLOCK)
         self._watch = -1
 
     @property

@@ -23,6 +23,7 @@ def search_journal(unit: str, since_s: float, patterns: Sequence[str]) -> Search
         assert journal.stdout is not None
         while chunk := journal.stdout.read(CHUNK_BYTES):
             search.add_chunk(stream, chunk)
-    # A last line without a newline has been cut off by the time limit.
-    matches = [match._replace(offset=None) for match in search.report([]).matches]
-    return SearchedLog(matches, [_OMISSION])
+    stream.unfinished.clear()  # a last line without a newline has been cut off by the time limit
+    searched = search.report([stream])
+    matches = [match._replace(offset=None) for match in searched.matches]
+    return SearchedLog(matches, [_OMISSION], [logged._replace(offsets=()) for logged in searched.reports])

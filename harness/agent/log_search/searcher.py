@@ -5,7 +5,7 @@
 It is a process of its own, because it must outlive both the node's processes and the agent, and must not delay faults.
 It also takes over the supervisor's duty of limiting `node.log`, since only this process knows what has been searched.
 
-An agent writes a request to a file, and the searcher answers in another file.
+An agent writes a request to a file and wakes the searcher, which answers in another file.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from __future__ import annotations
 import json
 import secrets
 import shutil
+import signal
 import sys
 import time
 from collections.abc import Sequence
@@ -28,6 +29,10 @@ _SETTINGS = "settings.json"
 _REQUEST = "request.json"
 _REPLY = "reply.json"
 _POLL_S = 0.01
+_OUTPUT_POLL_S = 0.1
+"""The period if only `node.log` is searched. Unlike a program's own log, it is not replaced between two looks."""
+_WAKE_UP = signal.SIGURG
+"""This signal is ignored until the searcher has begun to wait for it."""
 _FREE_PERIOD_S = 0.1
 _REPLY_MARGIN_S = 5.0
 
@@ -56,6 +61,7 @@ class Searcher:
         """
         token = secrets.token_hex(8)
         _write(self._files / _REQUEST, {"token": token, "limit_s": limit_s, "is_before_start": is_before_start})
+        self._process.signal(_WAKE_UP)
         deadline_s = time.monotonic() + limit_s + _REPLY_MARGIN_S
         while (reply := _take(self._files / _REPLY)) is None or reply["token"] != token:
             if self._process.state() is None:
@@ -107,13 +113,15 @@ def main(directory: Path) -> None:
             log.skip_content()
 
     output = logs.logs.get(_OUTPUT)
+    poll_s = _POLL_S if logs.logs.keys() - {_OUTPUT} else _OUTPUT_POLL_S
+    signal.pthread_sigmask(signal.SIG_BLOCK, [_WAKE_UP])
     freed_s = 0.0
     while files.exists():
-        if not logs.advance():
-            time.sleep(_POLL_S)
         if request := _take(files / _REQUEST):
             token = request.pop("token")
             _write(files / _REPLY, {"token": token, "logs": _answer(logs, **request)})
+        if not logs.advance():
+            signal.sigtimedwait([_WAKE_UP], poll_s)
         if time.monotonic() > freed_s + _FREE_PERIOD_S:
             free_middle(directory / _OUTPUT, output.searched_bytes if output else None)
             freed_s = time.monotonic()

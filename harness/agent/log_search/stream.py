@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from .excerpts import Excerpt, LoggedReport, ReportSearch
 from .literals import LinePattern, Lines
 
 CHUNK_BYTES = 1 << 20
@@ -40,6 +41,7 @@ class SearchedLog(NamedTuple):
 
     matches: Sequence[MatchedLine] = ()
     omissions: Sequence[str] = ()
+    reports: Sequence[LoggedReport] = ()
 
     def add_omissions(self, omissions: Iterable[str]) -> SearchedLog:
         return self._replace(omissions=[*self.omissions, *omissions])
@@ -53,6 +55,8 @@ class Stream:
         """The offset of `unfinished`."""
         self.unfinished = bytearray()
         """The last line, whose newline has not arrived yet."""
+        self.excerpt: Excerpt | None = None
+        """The last report, if the next lines may still belong to it."""
 
 
 class LogSearch:
@@ -63,14 +67,16 @@ class LogSearch:
         self._matches: list[MatchedLine] = []
         self._counts: Counter[str] = Counter()
         self._omissions: dict[str, None] = {}
+        self._reports = ReportSearch(self.omit)
 
     def add_chunk(self, stream: Stream, chunk: bytes) -> None:
         """Search the lines that the next chunk of the stream completes."""
         end = chunk.rfind(b"\n") + 1
         if end:
-            lines = b"".join([stream.unfinished, memoryview(chunk)[:end]])
+            lines = Lines(b"".join([stream.unfinished, memoryview(chunk)[:end]]))
             self._keep(self._search(lines, stream.offset))
-            stream.offset += len(lines)
+            stream.excerpt = self._reports.add_lines(stream.excerpt, lines, stream.offset)
+            stream.offset += len(lines.data)
             stream.unfinished.clear()
         stream.unfinished += chunk[end:]
 
@@ -84,6 +90,8 @@ class LogSearch:
     def finish(self, stream: Stream) -> None:
         """Search the last line of a stream, which will get no newline."""
         self._keep(self._search_unfinished(stream))
+        self._finish_reports(self._reports, stream)
+        stream.excerpt = None
         stream.offset += len(stream.unfinished)
         stream.unfinished.clear()
 
@@ -93,14 +101,21 @@ class LogSearch:
 
     def report(self, streams: Iterable[Stream]) -> SearchedLog:
         """Return the result so far, as if these streams ended now. The search can continue."""
-        last_lines = [match for stream in streams for match in self._search_unfinished(stream)]
-        return SearchedLog([*self._matches, *last_lines], list(self._omissions))
+        last_lines = []
+        reports = self._reports.copy()
+        for stream in streams:
+            last_lines += self._search_unfinished(stream)
+            self._finish_reports(reports, stream)
+        return SearchedLog([*self._matches, *last_lines], list(self._omissions), reports.list_reports())
 
     def _search_unfinished(self, stream: Stream) -> list[MatchedLine]:
-        return self._search(bytes(stream.unfinished) + b"\n", stream.offset) if stream.unfinished else []
+        return self._search(Lines(bytes(stream.unfinished) + b"\n"), stream.offset) if stream.unfinished else []
 
-    def _search(self, data: bytes, offset: int) -> list[MatchedLine]:
-        lines = Lines(data)
+    @staticmethod
+    def _finish_reports(reports: ReportSearch, stream: Stream) -> None:
+        reports.close(reports.add_lines(stream.excerpt, Lines(bytes(stream.unfinished) + b"\n"), stream.offset))
+
+    def _search(self, lines: Lines, offset: int) -> list[MatchedLine]:
         return [_describe(match, offset + start) for start, match in self._find_new_matches(lines)]
 
     def _find_new_matches(self, lines: Lines) -> Iterator[tuple[int, re.Match[str]]]:

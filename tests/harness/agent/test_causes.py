@@ -105,10 +105,3 @@ def test_an_unknown_last_line_is_quoted_with_the_error_before_it():
 @pytest.mark.parametrize("output", ["", "Goodbye\n", "usage: toy\n", "  indented\n"])
 def test_without_a_cause_whatever_was_printed_is_quoted(output):
     assert exit_after(output, 1).cause == (output.strip() or None)
-
-
-def test_the_signature_does_not_depend_on_the_cause():
-    rules = {
-        check_exits([exit_after(f"{line}\nbye\n", 3)], ExitPolicy()).violation.rule for line in ("KeyError: 1", "fine")
-    }
-    assert rules == {"a node exited by itself with code 3"}

@@ -36,7 +36,22 @@ def test_a_wildcard_does_not_replace_the_path_of_another_machine(monkeypatch):
 
 def test_the_adapter_overrides_the_shell(monkeypatch):
     monkeypatch.setenv(PASS_VARIABLE, "KV_*")
-    assert add_passed_variables({"KV_A": "adapter"}) == {"KV_A": "adapter", "KV_B": "shell"}
+    assert add_passed_variables({"KV_A": "adapter"}) == {"KV_A": "adapter", "KV_B": "shell", "RUST_BACKTRACE": "1"}
+
+
+@pytest.mark.parametrize(
+    ("passed", "chosen", "value"),
+    [
+        ("", {}, "1"),
+        ("RUST_*", {}, "1"),
+        ("RUST_BACKTRACE", {}, "full"),
+        ("RUST_BACKTRACE", {"RUST_BACKTRACE": "0"}, "0"),
+    ],
+)
+def test_rust_prints_backtraces_unless_someone_asks_for_something_else(monkeypatch, passed, chosen, value):
+    monkeypatch.setenv("RUST_BACKTRACE", "full")
+    monkeypatch.setenv(PASS_VARIABLE, passed)
+    assert add_passed_variables(chosen)["RUST_BACKTRACE"] == value
 
 
 def test_an_assignment_is_refused_without_showing_its_value(monkeypatch):
