@@ -141,6 +141,7 @@ def derive_warnings(gaps: Iterable[Gap]) -> dict[str, str]:
     - `missing files`: The virtual machine lacks a file that a program may need.
     - `closing-faults`: A fault that `--closing-faults` names in order to read every node's copy is impossible.
     - `look-for`: The run failed, but not in the way that `--look-for` names.
+    - `logs`: A part of a log could not be searched for panics.
     - `evidence`: A log or another file could not be saved.
     - `teardown`: Something could not be removed or undone.
     """

@@ -69,6 +69,9 @@ FATAL_LINES = "fatal-lines.log"
 LOG_TIMES = "log-times.json"
 """When a real node printed what, in its directory; see `environments.log_times`."""
 
+RECURRENCE = "recurrence.json"
+"""How often the failure of a run recurs; see `replay.proof`."""
+
 IMAGE_CREATOR = "splitbrain"
 """The creator in the metadata of images, by which `prune` tells them from those of a user."""
 

@@ -54,13 +54,9 @@ _NEED_EXACT_STATES = (
 
 
 class InvariantViolation(msgspec.Struct, frozen=True):
-    """A violated property, and the records that show it, each as `<node>/trace.jsonl:<line> <record>`.
-
-    `rule` identifies the violation in failure signatures.
-    """
+    """A violated property, and the records that show it, each as `<node>/trace.jsonl:<line> <record>`."""
 
     property: Property
-    rule: str
     sentence: str
     events: tuple[str, ...]
 
@@ -141,9 +137,9 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
     for finding, (places, facts) in findings.items():
         if finding.property not in first_by_property and finding not in gaps.unreliable_findings():
             nodes = [traces.where(place)[0] for place in places or [0]]
-            texts = finding.rule(), finding.sentence({**facts, "first_node": nodes[0], "last_node": nodes[-1]})
+            sentence = finding.sentence({**facts, "first_node": nodes[0], "last_node": nodes[-1]})
             first_by_property[finding.property] = InvariantViolation(
-                finding.property, *texts, _quote_records(traces, places)
+                finding.property, sentence, _quote_records(traces, places)
             )
     violations = tuple(sorted(first_by_property.values(), key=lambda violation: violation.property in _LISTED_LAST))
     if violations:

@@ -1,15 +1,15 @@
-"""The violations that the rules can find: the invariant that each violation breaks, and its message.
-
-A finding's `rule` is part of the signature that identifies a failure across versions. Baselines store it, so it must
-never change. The sentence may.
-"""
+"""The violations that the rules can find: the invariant that each violation breaks, and its message."""
 
 from collections.abc import Mapping, Sequence
 from enum import Enum
 
 
 class Property(Enum):
-    """An invariant: its name, and the section of the extended Raft paper that requires it."""
+    """An invariant: its name, and the section of the extended Raft paper that requires it.
+
+    The name is the rule in the signature of a failure. It says no more, because chance decides which of an invariant's
+    findings a run has first.
+    """
 
     ELECTION_SAFETY = "Election Safety", "5.2"
     LEADER_APPEND_ONLY = "Leader Append-Only", "5.3"
@@ -36,208 +36,168 @@ class Property(Enum):
 
 
 class Finding(Enum):
-    """A violated property, the rule that identifies it in signatures, and the sentence that explains it.
+    """A violated property, and the sentence that explains it.
 
     The sentence is a template for facts such as `{node}`. `{names}` is a list of nodes.
     """
 
     TWO_VOTES = (
         Property.ONE_VOTE,
-        "One Vote per Term voted for and for in term",
         "{node} voted for {earlier} and for {candidate} in term {term}",
     )
     VOTE_FORGOTTEN = (
         Property.ONE_VOTE,
-        "One Vote per Term forgot in term that it had voted for",
         "{node} forgot in term {term} that it had voted for {candidate}",
     )
     TWO_LEADERS = (
         Property.ELECTION_SAFETY,
-        "Election Safety and were both elected in term",
         "{first_node} and {node} were both elected in term {term}",
     )
     ELECTED_BY_FEW = (
         Property.ELECTED_BY_MAJORITY,
-        "Election by a Majority leads term with the durable votes of alone",
         "{node} leads term {term} with the durable votes of {names} alone",
     )
     ELECTED_WITHOUT_ENTRY = (
         Property.LEADER_COMPLETENESS,
-        "Leader Completeness entry of term was committed in term but became the leader of term without it",
         "entry {entry} of term {entry_term} was committed in term {term}, "
         "but {node} became the leader of term {later} without it",
     )
     APPLIED_OUT_OF_ORDER = (
         Property.APPLY_IN_ORDER,
-        "Application in Log Order applied entry after when was committed",
         "{node} applied entry {entry} after {applied}, when {committed} was committed",
     )
     WENT_BACK_TO_SNAPSHOT = (
         Property.APPLY_IN_ORDER,
-        "Application in Log Order had applied entry and went back to a snapshot of",
         "{node} had applied entry {applied}, and went back to a snapshot of {entry}",
     )
     OTHER_ENTRY_APPLIED = (
         Property.STATE_MACHINE_SAFETY,
-        "State Machine Safety applied a different entry at index than another node",
         "{node} applied a different entry at index {entry} than {first_node} had",
     )
     OTHER_STATE = (
         Property.SAME_STATE,
-        "Deterministic State Machines applied the same entries up to as another node but its state differs",
         "{node} applied the same entries up to {entry} as {first_node} had, but its state differs",
     )
     CONFLICT_WITH_SNAPSHOT = (
         Property.LOG_MATCHING,
-        "Log Matching kept entries up to that conflict with a snapshot of",
         "{node} kept entries up to {last} that conflict with a snapshot of {entry}",
     )
     TWO_ENTRIES = (
         Property.LOG_MATCHING,
-        "Log Matching two logs have an entry of term but differ there or before",
         "the logs of {first_node} and {last_node} have an entry {entry} of term {term}, but differ there or before",
     )
     GAP_IN_LOG = (
         Property.LOG_MATCHING,
-        "Log Matching put entry after entry",
         "{node} put entry {entry} after entry {last}",
     )
     GAP_IN_LEADERS_LOG = (
         Property.LEADER_APPEND_ONLY,
-        "Leader Append-Only put entry after entry",
         "{node} put entry {entry} after entry {last}",
     )
     LEADER_REMOVED_ENTRY = (
         Property.LEADER_APPEND_ONLY,
-        "Leader Append-Only removed entry from its log while it led term",
         "{node} removed entry {entry} from its log while it led term {term}",
     )
     CURRENT_TERM_REMOVED = (
         Property.LEADER_APPEND_ONLY,
-        "Leader Append-Only removed entry of term in that very term whose leader removes nothing",
         "{node} removed entry {entry} of term {term} in that very term, whose leader removes nothing",
     )
     REPLIED_BEFORE_APPLYING = (
         Property.HONEST_REPLIES,
-        "Replies Follow Application replied to the command in entry before applying it",
         "{node} replied to the command in entry {entry} before applying it",
     )
     REPLIED_FOR_OTHER_ENTRY = (
         Property.HONEST_REPLIES,
-        "Replies Follow Application replied to the command in entry but a different entry was applied there",
         "{node} replied to the command in entry {entry}, but a different entry was applied there",
     )
     REFUSED_BUT_APPLIED = (
         Property.HONEST_REPLIES,
-        "Replies Follow Application a client was told that its command would never take effect but it was applied",
         "a client was told that its command (entry {entry}) would never take effect, but it was applied",
     )
     READ_UNCONFIRMED = (
         Property.FRESH_READS,
-        "Linearizable Reads served a read without confirming with a majority that it still led",
         "{node} served a read without confirming with a majority that it still led",
     )
     READ_CONFIRMED_BY_FEW = (
         Property.FRESH_READS,
-        "Linearizable Reads served a read that no majority had confirmed",
         "{node} served a read that only {names} had confirmed, which is not a majority",
     )
     READ_TOO_EARLY = (
         Property.FRESH_READS,
-        "Linearizable Reads served a read before it had committed an entry of its own term",
         "{node} served a read before it had committed an entry of its own term {term}",
     )
     READ_BEFORE_APPLYING = (
         Property.FRESH_READS,
-        "Linearizable Reads had applied entry when it served a read that came in after entry was committed",
         "{node} had applied entry {applied} when it served a read that came in after entry {entry} was committed",
     )
     TRUNCATED_CONFIGURATION = (
         Property.LATEST_CONFIGURATION,
-        "Latest Configuration in Use still uses the configuration in entry which it truncated",
         "{node} still uses the configuration in entry {entry}, which it truncated",
     )
     OTHER_CONFIGURATION = (
         Property.LATEST_CONFIGURATION,
-        "Latest Configuration in Use uses another configuration than its log has up to entry",
         "{node} uses the voters {used}, but up to entry {entry} its log has {expected}",
     )
     MAJORITIES_APART = (
         Property.OVERLAPPING_MAJORITIES,
-        "Overlapping Majorities changed the voters so that two majorities need not share a member",
         "{node} changed the voters from {before} to {voters} in entry {entry}, "
         "so that an old and a new majority need not share a member",
     )
     COMMITTED_REMOVED = (
         Property.COMMITTED_STAYS,
-        "Committed Entries Stay removed entry although it knew that was committed",
         "{node} removed entry {entry}, although it knew that {committed} was committed",
     )
     COMMITTED_BEYOND_LOG = (
         Property.COMMITTED_STAYS,
-        "Committed Entries Stay knew that entry was committed and its log ended at",
         "{node} knew that entry {committed} was committed, and its log ended at {last}",
     )
     OLD_TERM_COMMITTED = (
         Property.OWN_TERM,
-        "Commitment by the Leader's Own Term committed entry of term by counting replicas in term",
         "{node} committed entry {entry} of term {entry_term} by counting replicas in term {term}",
     )
     COMMITTED_BY_FEW = (
         Property.DURABLE_MAJORITY,
-        "Commitment by a Durable Majority committed entry when it was durable on alone",
         "{node} committed entry {entry} when it was durable on {names} alone",
     )
     TWO_CHANGES = (
         Property.ONE_CHANGE,
-        "One Membership Change at a Time changed the configuration in entry before it had committed the last change "
-        "in entry and an entry of its own term",
         "{node} changed the configuration in entry {entry} before it had committed "
         "the last change, in entry {last}, and an entry of its own term {term}",
     )
     VOTE_LOST = (
         Property.DURABLE_STATE,
-        "Durable State voted for in term but lost that vote across a restart",
         "{node} voted for {candidate} in term {term}, but lost that vote across a restart",
     )
     TERM_LOST = (
         Property.DURABLE_STATE,
-        "Durable State restarted in term with an entry of term",
         "{node} restarted in term {term} with an entry of term {entry_term}",
     )
     ENTRIES_LOST = (
         Property.DURABLE_STATE,
-        "Durable State had persisted entries up to but a restart left only",
         "{node} had persisted entries up to {saved}, but a restart left only {last}",
     )
     TERM_WENT_BACK = (
         Property.MONOTONIC_TERM,
-        "Monotonic Term went back from term to",
         "{node} went back from term {before} to {term}",
     )
     COMMIT_WENT_BACK = (
         Property.MONOTONIC_COMMIT,
-        "Monotonic Commit Index the commit index of fell from to",
         "the commit index of {node} fell from {before} to {committed}",
     )
     FOLLOWED_ANOTHER = (
         Property.HONEST_ACKS,
-        "Truthful Acknowledgements followed a node that did not win the term",
         "{node} followed {peer} in term {term}, which {first_node} had won",
     )
     ACKED_UNSAVED = (
         Property.HONEST_ACKS,
-        "Truthful Acknowledgements acknowledged an entry before it was durable",
         "{node} acknowledged entry {entry} before it was durable",
     )
     ACKED_OTHER_ENTRY = (
         Property.HONEST_ACKS,
-        "Truthful Acknowledgements acknowledged an entry that the leader does not have",
         "{node} acknowledged its entry {entry} of term {entry_term}, which {peer}, the leader of term {term}, lacks",
     )
     TWO_OUTCOMES = (
         Property.EXECUTED_ONCE,
-        "Commands Execute Once answered a repeated command with another outcome",
         "{node} answered a retry of command {sequence} of session {session} with a different outcome",
     )
 
@@ -246,13 +206,9 @@ class Finding(Enum):
         """The Raft property that this finding violates."""
         return self.value[0]
 
-    def rule(self) -> str:
-        """Return the rule for a signature. It has none of the facts, which vary by chance."""
-        return self.value[1]
-
     def sentence(self, facts: Mapping[str, object]) -> str:
         """Return the finding's message, with `facts` filled into its template."""
-        return self.value[2].format_map({**facts, "names": " and ".join(_names(facts)) or "no node"})
+        return self.value[1].format_map({**facts, "names": " and ".join(_names(facts)) or "no node"})
 
 
 def _names(facts: Mapping[str, object]) -> Sequence[str]:

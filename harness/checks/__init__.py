@@ -13,7 +13,7 @@ The field `checks` of the results maps the name of each check to its result. The
   - what it checks: The cluster recovered after the last fault was healed.
   - present: always
 - `exits`
-  - what it checks: No node crashed.
+  - what it checks: No node crashed, and no log has a panic, a failed assertion or the report of a sanitizer.
   - present: unless the run was aborted before any exit was seen
 - `log-patterns`
   - what it checks: No line of a node's log matches the adapter's `fatal_log_patterns`.

@@ -32,6 +32,7 @@ from splitbrain.harness.checks.node_exits import ExitRow, check_exits, exit_rows
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.onset import Onsets
 from splitbrain.harness.checks.outcome import Check, explain_failure
+from splitbrain.harness.checks.panics import add_panics, has_panic, warn_if_unsearched
 from splitbrain.harness.checks.points import (
     add_points_to_signatures,
     find_last_hit,
@@ -43,6 +44,7 @@ from splitbrain.harness.checks.points import (
     name_point,
     name_unsynced_files,
 )
+from splitbrain.harness.checks.preceding import list_preceding_faults
 from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests
 from splitbrain.harness.checks.wanted import is_wanted_exit, put_wanted_first
@@ -52,6 +54,7 @@ from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY, Excuse, use_excuse
 from splitbrain.harness.definition.layers import tests_first_start
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.failures.preceding import PrecedingFaults
 from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.history import INTERRUPTED, list_successful_nodes, read_calls, recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
@@ -74,6 +77,7 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
     checks: Mapping[str, Check]
     deciding_check: str
     last_point: str | None
+    preceding_faults: Sequence[PrecedingFaults]
     onsets: Onsets
     operations: Mapping[str, int]
     errors: Sequence[ErrorShare]
@@ -129,12 +133,14 @@ def judge(
     suspects = list_suspect_requests(checks[deciding], faults, events)
     last_hit = find_last_hit(faults, observations.rounds, onsets.date_first(deciding, checks[deciding]), suspects)
     operations = count_operations(events)
+    warnings = [*_warn_if_no_expiry(checks, events), *warn_if_unsearched(observations)]
     return Judgement(
         observations=observations,
         verdict=verdict,
         checks=checks,
         deciding_check=deciding,
         last_point=last_hit.point.name if last_hit and verdict is Verdict.INVALID else None,
+        preceding_faults=list_preceding_faults(checks, faults, onsets.date),
         onsets=onsets,
         operations=operations,
         errors=error_shares(events, operations["total"]),
@@ -143,7 +149,7 @@ def judge(
         points=None if observations.points is None else list_point_rows(observations.points, faults),
         profile=requests.profile,
         requests=requests.outcomes,
-        gaps=[*observations.list_gaps(), *requests.skips, *closing_gaps, *_warn_if_no_expiry(checks, events)],
+        gaps=[*observations.list_gaps(), *requests.skips, *closing_gaps, *warnings],
     )
 
 
@@ -279,7 +285,7 @@ def _amend_checks(
     onsets: Onsets,
 ) -> dict[str, Check]:
     """Return the checks in the order of their importance, with what else is known about the run."""
-    if any(map(observations.exit_policy.is_fatal, exits)):
+    if any(map(observations.exit_policy.is_fatal, exits)) or has_panic(checks):
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
     if test.look_for:
         checks = put_wanted_first(test.look_for, checks)
@@ -400,7 +406,10 @@ def _check_cluster(
         exits = sorted(exits, key=lambda node_exit: not is_wanted_exit(wanted, node_exit, policy))
     # In an aborted run, seeing no exit does not show that there was none.
     if observations.exits is not None and (exits or observations.failure is None):
-        checks["exits"] = check_exits(exits, policy, patterns, observations.excuses)
+        checks[EXITS] = check_exits(exits, policy, patterns, observations.excuses)
+    with_panics = add_panics(checks.get(EXITS, Check(Verdict.VALID, "no exit was seen")), observations)
+    if EXITS in checks or with_panics.verdict is not Verdict.VALID:
+        checks[EXITS] = with_panics
     if patterns:
         checks["log-patterns"] = check_log_patterns(patterns, observations.logs, observations.excuses)
     return {**checks, **observations.custom_checks}

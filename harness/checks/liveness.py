@@ -1,7 +1,4 @@
-"""Whether a cluster answered its clients, and the violations of one that did not recover, stalled or crashed.
-
-Their rules are part of signatures, and must never change; see `checks.outcome`. Some rules are sentences without
-their numbers, as in "not healthy s after". `failures.signature` rewords them for display.
+"""Whether a cluster answered its clients, and the violations of one that did not recover or that stalled.
 
 A stall is a period in which no fault was active, but client operations kept failing.
 
@@ -12,7 +9,6 @@ separately, because a leader that commits nothing may still serve reads.
 from __future__ import annotations
 
 import math
-import re
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
@@ -23,12 +19,12 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.checks.findings import FailedAudit, Findings, Lag, Unhealthy, Unserved
-from splitbrain.harness.checks.outcome import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
+from splitbrain.harness.checks.outcome import MAX_STORED_KEYS, LivenessViolation
 from splitbrain.harness.clients.base import is_answer, is_timeout_error
 from splitbrain.harness.clients.cas_objects import CONTENDED
 from splitbrain.harness.clients.refusals import is_refused_connection
-from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.load import LostTime
+from splitbrain.harness.failures.titles import begin_with_title, classify_exit, name_exit
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.systems.base import Problem
@@ -45,11 +41,11 @@ _NOT_UP_YET_ERRORS = ("unreachable", "not_leader")
 """Error codes of the built-in Raft's client for a node that is starting, and for a cluster that is still electing."""
 
 DEAF_NODE_RULE = "the clients of a node no longer succeed"
+UNSERVED_UNDER = "keys are not served under"
+STALL = "stall without a fault"
 
 _RECOVERY_HINT = f"If it needs longer, raise {describe_setting('recovery_timeout')}."
 _MAX_PRINTED_KEYS = 5
-_UNCAUGHT_EXCEPTION = 1
-"""The exit code of Python after an exception that nothing caught."""
 
 _DOWN_AFTER_NS = 1_500_000_000
 """How long after its last answer a cluster with failing operations counts as down."""
@@ -126,13 +122,12 @@ def _find_failure_streak(completions: Sequence[Event], limit_s: float, lost_time
 
 def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
     """Return the violation for a cluster that did not become healthy. `last_event` completes "after the last ..."."""
-    rule = f"liveness the cluster was not healthy s after the last {last_event}"
     joined = Problem.combine([problem])
     # Waiting longer does not help a node that has exited, and the runner may not have waited for the whole limit.
     has_exits = bool(joined.endings)
     when = "After" if has_exits else f"{limit_s:g} s after"
     return _build_liveness_violation(
-        f"{rule} {joined.rule}",
+        joined.rule or "the cluster is not healthy",
         f"the cluster did not recover. {when} the last {last_event} it was not healthy: {problem}.",
         keys,
         limit_s,
@@ -147,21 +142,14 @@ def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last_ev
     If nodes exited, the rule omits the cluster's other problems, since they depend on which and how many nodes exited.
     """
     failure = unhealthy_violation(problem, keys, limit_s, last_event)
-    rules = {format_exit_rule(ending) for ending in Problem.combine([problem]).endings}
-    return [msgspec.structs.replace(failure, rule=rule) for rule in sorted(rules)] or [failure]
+    by_rule = {name_exit(ending): ending for ending in Problem.combine([problem]).endings}
+    return [_name_by_exit(failure, by_rule[rule]) for rule in sorted(by_rule)] or [failure]
 
 
-def format_exit_rule(ending: ProcessExit) -> str:
-    """Return the signature's rule for a node's exit, such as `a node exited with code 1`, with any exception class."""
-    how = f"was ended by {ending.signal}" if ending.signal else f"exited with code {ending.code}"
-    return f"a node {how}{format_exception_suffix(ending.words)}"
-
-
-def format_exception_suffix(line: str | None) -> str:
-    """Return a space and the exception class named in a log line, or an empty string."""
-    # This matches `OSError` in "OSError: disk full", but no part of a path such as "/tmp/KeyError-1/log".
-    match = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", line or "")
-    return f" {match[0]}" if match else ""
+def _name_by_exit(violation: LivenessViolation, ending: ProcessExit) -> LivenessViolation:
+    rule = name_exit(ending)
+    sentence = begin_with_title(rule, violation.sentence) if ending.report else violation.sentence
+    return msgspec.structs.replace(violation, rule=rule, sentence=sentence, title=classify_exit(ending))
 
 
 def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str, evidence: str = "") -> LivenessViolation:
@@ -170,7 +158,7 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str, evi
     more = f" (and {len(keys) - _MAX_PRINTED_KEYS} more)" if len(keys) > _MAX_PRINTED_KEYS else ""
     noun = "key" if len(keys) == 1 else "keys"
     return _build_liveness_violation(
-        f"liveness keys were not served s after the last {last_event}",
+        "keys are not served",
         f"the cluster did not recover. {limit_s:g} s after the last {last_event}, "
         f"{_format_key_count(keys)} not served: {noun} {names}{more}{evidence}.",
         keys,
@@ -198,7 +186,7 @@ def lasting_fault_violation(
     """Return the violation for keys that were not served while only lasting faults were active."""
     names = " and ".join(lasting)
     return _build_liveness_violation(
-        f"liveness keys were not served within s while only {names} was in force",
+        f"{UNSERVED_UNDER} {names}",
         f"the cluster did not serve every key. While only {names} was active, {_format_key_count(keys)} not served for "
         f"{limit_s:g} s{evidence}.",
         keys,
@@ -212,16 +200,29 @@ def add_advice(violation: LivenessViolation, advice: str) -> LivenessViolation:
     """Return the violation with the advice, if there is any, ahead of its more general hint."""
     if not advice:
         return violation
-    general = violation.hint or ""
-    hint = f"{advice[0].upper()}{advice[1:]}. {general}".strip()
-    sentence = f"{violation.sentence.removesuffix(general).rstrip()} {hint}"
-    return msgspec.structs.replace(violation, sentence=sentence, hint=hint)
+    return _replace_hint(violation, f"{advice[0].upper()}{advice[1:]}. {violation.hint or ''}".strip())
+
+
+def drop_advice_to_wait(violation: LivenessViolation) -> LivenessViolation:
+    """Return the violation of a node that says why it is broken, and that a longer timeout will not help."""
+    return _replace_hint(violation, (violation.hint or "").removesuffix(_RECOVERY_HINT).strip())
+
+
+def add_sentence(violation: LivenessViolation, sentence: str) -> LivenessViolation:
+    """Return the violation with a further sentence ahead of its hint."""
+    bare = _replace_hint(violation, "")
+    return _replace_hint(msgspec.structs.replace(bare, sentence=f"{bare.sentence} {sentence}"), violation.hint or "")
+
+
+def _replace_hint(violation: LivenessViolation, hint: str) -> LivenessViolation:
+    sentence = f"{violation.sentence.removesuffix(violation.hint or '').rstrip()} {hint}".rstrip()
+    return msgspec.structs.replace(violation, sentence=sentence, hint=hint or msgspec.UNSET)
 
 
 def stall_violation(stall: Stall, limit_s: float) -> LivenessViolation:
     """Return the violation for a stall between two faults, or after the last fault."""
     violation = _build_liveness_violation(
-        f"liveness no {stall.kind} succeeded while no fault was in force",
+        f"{stall.kind}s {STALL}",
         f"the cluster stalled. No fault was active from {stall.begin_ns / 1e9:.1f} s to {stall.end_ns / 1e9:.1f} s, "
         f"but none of {stall.count} {stall.kind}s succeeded; last error: {stall.error}.",
         (),
@@ -259,18 +260,6 @@ def _has_only_silence(failure: Unserved | FailedAudit | Lag) -> bool:
 def _is_silence(error: object) -> bool:
     """Return whether the error says only that a node has not answered in time, or is not up yet."""
     return is_timeout_error(error) or is_refused_connection(error) or str(error).endswith(_NOT_UP_YET_ERRORS)
-
-
-def crash_violation(crash: Exit) -> DescribedViolation:
-    """Return the violation for a node that exited on its own.
-
-    The rule includes the exit code, unless it is that of an uncaught exception. From the last log line it includes only
-    the exception class.
-    """
-    rule = "a node exited by itself"
-    ending = crash.ending
-    code = "" if ending.code == _UNCAUGHT_EXCEPTION else f" with code {ending.code}"
-    return DescribedViolation(f"{rule}{code}{format_exception_suffix(ending.words)}", time_ns=crash.latest_ns)
 
 
 def _format_key_count(keys: Sequence[Key]) -> str:

@@ -3,71 +3,21 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from itertools import groupby, islice
-from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
-import msgspec
-
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.agent.log_search.literals import decode_line
-from splitbrain.harness.agent.log_search.stream import CHUNK_BYTES, ELLIPSIS, MAX_LINE_BYTES, MatchedLine, SearchedLog
+from splitbrain.harness.agent.log_search.stream import ELLIPSIS, MatchedLine
+from splitbrain.harness.checks.fetched_logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, LogPosition, failed_check
 from splitbrain.harness.cluster.ledger import LOGS, Excuse, use_excuse
-from splitbrain.harness.environments.base import Environment, Node
-from splitbrain.harness.environments.log_times import LogTimes
-from splitbrain.harness.safety import untrusted
+from splitbrain.harness.environments.base import Node
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.safety.untrusted import BadRecord
-from splitbrain.harness.store import FATAL_LINES, LOG_TIMES
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.store import FATAL_LINES
 
 _MAX_QUOTED_LINES = 10
 _MAX_QUOTED_LENGTH = 300
-_NOT_SEARCHED = SearchedLog(omissions=["it could not be fetched"])
-
-
-class FetchedLogs(msgspec.Struct, frozen=True):
-    """The logs in a run directory. `searched` has the result of the search by node, and then by the log's file name."""
-
-    run: Path
-    searched: Mapping[Node, Mapping[str, SearchedLog]] = {}
-
-    def read_times(self, node: str) -> LogTimes:
-        """Return when the node's logs grew and its processes ended. Only real nodes have such a record."""
-        try:
-            return untrusted.load(self.run / node / LOG_TIMES, LogTimes)
-        except BadRecord:
-            return LogTimes()
-
-    def list_matches(self, node: Node) -> list[tuple[str, MatchedLine]]:
-        """Return the matching lines of a node, each with the name of its log, in the order of `FATAL_LINES`."""
-        return [(log, line) for log, searched in self.searched[node].items() for line in searched.matches]
-
-    def save_matches(self) -> None:
-        """Write `FATAL_LINES` for each node that has any. Their logs may have been shortened or replaced."""
-        for node in self.searched:
-            if matches := self.list_matches(node):
-                with suppress(OSError):  # the results quote the first lines anyway
-                    text = "".join(f"{line.text}\n" for _, line in matches)
-                    (self.run / node / FATAL_LINES).write_text(text, encoding="utf-8")
-
-
-async def collect_logs(environment: Environment, system: System, run: Path) -> FetchedLogs:
-    """Copy the logs to the run's directory, and return them with the fatal lines that the nodes have logged so far."""
-    await environment.fetch(run)
-    if not system.fatal_log_patterns:
-        return FetchedLogs(run)
-    by_node = await environment.on_all(environment.nodes, environment.search_logs)
-    searched = {
-        node: {PurePosixPath(log).name: by_node[node].get(log, _NOT_SEARCHED) for log in system.logs}
-        for node in environment.nodes
-    }
-    logs = FetchedLogs(run, searched)
-    logs.save_matches()
-    return logs
 
 
 class _Match(NamedTuple):
@@ -121,7 +71,7 @@ def _judge_match(match: _Match, excuses: Sequence[Excuse]) -> Verdict:
     """Return valid if a fault certainly explains the line, unknown if a fault may explain it, and otherwise invalid."""
     candidates = [excuse for excuse in excuses if excuse.node == match.node]
     if match.output_offset is not None:
-        candidates = [excuse for excuse in candidates if _was_printed_during(excuse, match.output_offset)]
+        candidates = [excuse for excuse in candidates if excuse.covers_output(match.output_offset)]
     certain_first = sorted(candidates, key=lambda excuse: not excuse.is_certain)
     excuse = use_excuse(certain_first, LOGS)
     if excuse is None:
@@ -131,36 +81,12 @@ def _judge_match(match: _Match, excuses: Sequence[Excuse]) -> Verdict:
     return Verdict.UNKNOWN
 
 
-def _was_printed_during(excuse: Excuse, offset: int) -> bool:
-    begin, end = excuse.output
-    return begin <= offset and (end is None or offset < end)
-
-
 def _locate(logs: FetchedLogs, match: _Match) -> LogPosition:
     """Return the line's position in its log or, if the fetched log does not have it, in `FATAL_LINES`."""
-    with suppress(OSError):
-        if number := _find_number(logs.run / match.node / match.log, match.line):
-            return LogPosition(match.node, match.log, number)
+    stored = logs.read_lines(match.node, match.log, match.line.offset, 1)
+    if stored is not None and match.line.text.removeprefix(ELLIPSIS) in stored.lines[0]:
+        return stored.position
     return LogPosition(match.node, FATAL_LINES, match.number)
-
-
-def _find_number(path: Path, line: MatchedLine) -> int | None:
-    """Return the number of the line in a log that may have been shortened; None if it is gone. Raises `OSError`."""
-    # Imported here, because simulated runs need none of its imports.
-    from splitbrain.harness.agent.processes.supervisor import read_gap
-
-    if line.offset is None:
-        return None
-    with path.open("rb") as file:
-        position = read_gap(file).to_position(line.offset)
-        if position is None:
-            return None
-        file.seek(position)
-        if line.text.removeprefix(ELLIPSIS) not in decode_line(file.readline(MAX_LINE_BYTES)):
-            return None
-        file.seek(0)
-        chunks = iter(lambda: file.read(min(CHUNK_BYTES, position - file.tell())), b"")
-        return 1 + sum(chunk.count(b"\n") for chunk in chunks)
 
 
 def _quote(position: LogPosition, line: MatchedLine) -> str:

@@ -9,11 +9,10 @@ import msgspec
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exit_policy import ExitPolicy, doubt_exit
-from splitbrain.harness.checks.liveness import crash_violation, format_exception_suffix
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, Excuse
-from splitbrain.harness.failures.signature import format_crash_rule, format_panic_rule
+from splitbrain.harness.failures.titles import begin_with_title, classify_exit, name_exit
 from splitbrain.harness.safety.escape import short
 
 _MAX_LINE_LENGTH = 500
@@ -45,6 +44,16 @@ class ExitRow(msgspec.Struct, frozen=True, kw_only=True):
     """The last lines that the node had printed."""
     cause: str | None = None
     """The line of that output which best explains the exit, such as the message of a panic."""
+    rule: str | None = None
+    """The rule that a signature has for this exit, which is usually its title."""
+
+
+def is_named_by(row: ExitRow, rule: str) -> bool:
+    """Return whether a failure to recover with this rule is about the exit."""
+    if row.rule is not None:
+        return row.rule == rule
+    # The rules of earlier releases name only the status.
+    return f"{rule} ".startswith((f"a node exited with code {row.status} ", f"a node was ended by {row.signal} "))
 
 
 def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:
@@ -59,6 +68,7 @@ def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:
             is_failure=policy.is_failure(node_exit),
             last_lines=[short(line, _MAX_LINE_LENGTH) for line in node_exit.last_lines],
             cause=node_exit.cause and short(node_exit.cause, _MAX_LINE_LENGTH),
+            rule=name_exit(node_exit.ending),
         )
         for node_exit in exits
     ]
@@ -83,9 +93,9 @@ def check_exits(
         if doubt := doubt_exit(node_exit, policy, excuses):
             doubts.append(f"{_describe_exit(node_exit)}, but {doubt.reason}")
         elif policy.is_fatal(node_exit):
-            failures.append(_build_crash_failure(node_exit, fatal_patterns))
+            failures.append(_build_failure(node_exit, _describe_crash(node_exit, fatal_patterns)))
         elif policy.is_failure(node_exit):
-            failures.append(CheckFailure(str(node_exit), "", crash_violation(node_exit)))
+            failures.append(_build_failure(node_exit, str(node_exit)))
 
     if failures:
         is_complete = not doubts and not policy.find_external(exits)
@@ -102,19 +112,20 @@ def check_exits(
     return Check(Verdict.VALID, f"{_describe_exit(exits[0])}{more}; {why}", detail)
 
 
-def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> CheckFailure:
-    """Return the failure for a crash signal or a panic. Log lines vary too much to be part of its signature."""
+def _build_failure(node_exit: Exit, reason: str) -> CheckFailure:
+    """Return the failure for an exit. Only without a title does its role have to tell it from other exits."""
+    ending = node_exit.ending
+    rule = name_exit(ending)
+    title = classify_exit(ending)
+    shape = "" if title else ending.role or ""
+    violation = DescribedViolation(rule, shape, time_ns=node_exit.latest_ns, title=title)
+    return CheckFailure(begin_with_title(rule, reason) if ending.report else reason, "", violation)
+
+
+def _describe_crash(crash: Exit, patterns: Sequence[str]) -> str:
     panic = crash.ending.panic
-    if panic is None:
-        cause = _choose_cause(crash, patterns)
-        rule = format_crash_rule(str(crash.crash_signal))
-    else:
-        cause = panic.message
-        exception = format_exception_suffix(panic.message) if panic.kind.endswith("exception") else ""
-        rule = format_panic_rule(crash.ending.code, panic.kind) + exception
-    output = f": {short(cause, _MAX_LINE_LENGTH)}" if cause else "; it printed nothing"
-    violation = DescribedViolation(rule, crash.ending.role or "", time_ns=crash.latest_ns)
-    return CheckFailure(f"{_describe_exit(crash)}{output}", "", violation)
+    cause = _choose_cause(crash, patterns) if panic is None else panic.message
+    return _describe_exit(crash) + (f": {short(cause, _MAX_LINE_LENGTH)}" if cause else "; it printed nothing")
 
 
 def _describe_exit(node_exit: Exit) -> str:

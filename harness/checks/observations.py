@@ -9,8 +9,8 @@ import msgspec
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.exit_policy import ExitPolicy
+from splitbrain.harness.checks.fetched_logs import FetchedLogs
 from splitbrain.harness.checks.findings import Recovery, merge_recovery_gaps
-from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.successes import SuccessTable
 from splitbrain.harness.clients.base import Blocking

@@ -6,13 +6,13 @@ import math
 from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.history import Event
-from splitbrain.harness.checks.liveness import format_exit_rule
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, CheckFailure
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, RECOVERY
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.failures.titles import name_exit
 
 
 class Onsets:
@@ -49,7 +49,7 @@ class Onsets:
 
     def _list_lasting_exits(self, failure: CheckFailure) -> list[Exit]:
         """Return the exits that this failure to recover is about: crashes, and others after which the node was gone."""
-        alike = [each for each in self._exits if format_exit_rule(each.ending) == failure.violation.rule]
+        alike = [each for each in self._exits if name_exit(each.ending) == failure.violation.rule]
         if not alike:
             return []
         served_ns = self._date_last_answers()

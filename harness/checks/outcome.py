@@ -1,7 +1,7 @@
 """The outcome of one check of a run, and the structured form of its `violation`, as stored in `results.json`.
 
 Each kind of violation has a `rule` and optionally a `shape`, which make up its signature. Baselines store these two
-fields, so they must never change, while sentences may be reworded.
+fields, so a change needs an entry in `failures.rewording`, while sentences may be reworded freely.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from splitbrain.checkers.result import Failure, Verdict
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
 from splitbrain.harness.failures.signature import Identity
+from splitbrain.harness.failures.titles import TitleKind
 from splitbrain.harness.safety.escape import short
 
 MAX_STORED_KEYS = 100
@@ -35,7 +36,7 @@ class BrokenInvariant(msgspec.Struct, frozen=True):
     section: str
     """The section of the Raft paper that requires the invariant."""
     rule: str
-    """The text that goes into the signature."""
+    """The text that goes into the signature, which is the name. Earlier releases added what had happened."""
     sentence: str
     """The explanation in words."""
     records: Sequence[str]
@@ -43,7 +44,7 @@ class BrokenInvariant(msgspec.Struct, frozen=True):
 
 
 class BrokenInvariants(Identity, frozen=True, kw_only=True, tag="invariants", tag_field="kind"):
-    """A violation of Raft's invariants. Its `rule` is the rule of the first invariant that did not hold."""
+    """A violation of Raft's invariants. Its `rule` is the name of the first invariant that did not hold."""
 
     invariants: Sequence[BrokenInvariant]
     """The invariants that did not hold."""
@@ -74,6 +75,8 @@ class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", t
     """The part of the reason that advises the tester, which a bug report leaves out. If the results lack
     `deciding_check`, splitbrain finds the advice in the `reason`.
     """
+    title: TitleKind | msgspec.UnsetType = msgspec.UNSET
+    """Present if the `rule` is the title of a report in a node's log, as for the other failures below."""
 
 
 class LogPosition(msgspec.Struct, frozen=True):
@@ -98,7 +101,13 @@ class DescribedViolation(Identity, frozen=True, kw_only=True, tag="told", tag_fi
     time_ns: int | None = None
     """The time of the failure on the history's clock, if that is known."""
     line: LogPosition | msgspec.UnsetType = msgspec.UNSET
-    """The line that matched a fatal pattern. Without it, splitbrain reads the position from the `reason`."""
+    """The line that matched a fatal pattern, or the first line of a panic that no exit followed. Without this field,
+    splitbrain reads the position of a fatal line from the `reason`.
+    """
+    title: TitleKind | msgspec.UnsetType = msgspec.UNSET
+    """Present if the `rule` is the title of a report in a known format. It is `panic` for a panic, an exception that
+    has ended its process, a failed assertion, or the report of a sanitizer or a crash handler, and otherwise `error`.
+    """
 
 
 AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | LivenessViolation | DescribedViolation
@@ -109,11 +118,11 @@ names its format.
 
 def broken_invariants(violations: Sequence[InvariantViolation], time_ns: int | None = None) -> BrokenInvariants:
     """Convert a non-empty list of invariant violations to the stored form."""
-    broken = [
-        BrokenInvariant(*violation.property.value, violation.rule, violation.sentence, violation.events)
-        for violation in violations
-    ]
-    return BrokenInvariants(rule=broken[0].rule, invariants=broken, time_ns=time_ns)
+    broken = []
+    for violation in violations:
+        name, section = violation.property.value
+        broken.append(BrokenInvariant(name, section, name, violation.sentence, violation.events))
+    return BrokenInvariants(rule=broken[0].name, invariants=broken, time_ns=time_ns)
 
 
 class Period(NamedTuple):

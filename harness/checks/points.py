@@ -116,12 +116,12 @@ def add_points_to_signatures(
 ) -> dict[str, Check]:
     """Return the checks, with the preceding crash point as the shape of each exit and each failure to recover.
 
-    A node that cannot restart has little else to tell its bug from others.
+    Without a title in a known format, a node that cannot restart has little else to tell its bug from others.
     """
 
     def fill_in(name: str, failure: CheckFailure) -> CheckFailure:
         violation = failure.violation
-        if not isinstance(violation, LivenessViolation | DescribedViolation) or violation.shape:
+        if not isinstance(violation, LivenessViolation | DescribedViolation) or violation.shape or violation.title:
             return failure
         hit = find_last_hit(faults, rounds, onsets.date(name, failure))
         if hit is None:

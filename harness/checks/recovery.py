@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator, Sequence
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.audit import describe_audit
+from splitbrain.harness.checks.causes import Causes
 from splitbrain.harness.checks.coverage import advise_on_timeout, describe_last_error, find_last_error
 from splitbrain.harness.checks.findings import (
     MISSING_DATA_RULE,
@@ -137,6 +138,7 @@ def _list_failures(test: Test, observations: RunObservations, events: Sequence[E
     failures = []
     for recovery in _list_fair(observations, events):
         if check := describe_failure(test, recovery, events):
+            check = _add_causes(check, recovery, observations, events)
             failures.append((recovery.findings.end_ns, doubt_silence(test, recovery, check, lost_time)))
         if recovery.findings.is_unhealthy:
             break  # that explains whatever fails later
@@ -150,6 +152,23 @@ def _list_failures(test: Test, observations: RunObservations, events: Sequence[E
     reads = WORKLOADS.find(test.workload).reads
     stalls = _find_stalls(events, reads, stall_limit_s, lost_time, failed_ns if failures else None)
     return failures + [(stall.end_ns, _judge_stall(stall, stall_limit_s, lost_time)) for stall in stalls]
+
+
+def _add_causes(check: Check, recovery: Recovery, observations: RunObservations, events: Sequence[Event]) -> Check:
+    """Return the failed check of an examination, with what the logs say about it. An exit already has its cause."""
+    main = recovery.findings.main_failure
+    has_exits = isinstance(main, Unhealthy) and bool(Problem.combine([main.problem]).endings)
+    if observations.logs is None or has_exits or recovery.has_lasting_faults:
+        return check
+    causes = Causes(observations.logs, observations.downtime, events, max(recovery.began_ns, recovery.findings.end_ns))
+    explained = []
+    for failure in check.failures:
+        violation = failure.violation
+        assert isinstance(violation, LivenessViolation)
+        # A loss of data must not hide behind a report that a baseline accepts.
+        violations = [violation] if violation.rule == MISSING_DATA_RULE else causes.explain(violation)
+        explained += [CheckFailure(each.sentence, failure.detail, each) for each in violations]
+    return failed_check(explained)
 
 
 def doubt_silence(test: Test, recovery: Recovery, failure: Check, lost_time: LostTime) -> Check:

@@ -24,6 +24,7 @@ from splitbrain.harness.cluster.ledger import Downtime, Excuse
 from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.failures.preceding import PrecedingFaults
 from splitbrain.harness.gaps import (
     Gap,
     WarningRow,
@@ -137,7 +138,9 @@ class Results(msgspec.Struct, frozen=True):
     "Warnings".
     """
     images: Mapping[str, str] | UnsetType = UNSET
-    """The id of the image of each Compose service, or of each image that the adapter names."""
+    """The id of each image that a node or a helper ran in: by service for a Compose project, by node for attached
+    containers, and otherwise by the name of the image.
+    """
     requests: Sequence[Request] = ()
     """What the run was asked to test, and whether that happened."""
     downtime: Sequence[Downtime] = ()
@@ -188,6 +191,8 @@ class Results(msgspec.Struct, frozen=True):
     """Only for a run that did not come to its end, and in whose files a violation was found later: how its process
     ended, such as `interrupted` or `out of time`.
     """
+    preceding_faults: Sequence[PrecedingFaults] | UnsetType = UNSET
+    """In an invalid run, the faults that had begun before each failure."""
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -229,6 +234,7 @@ def build_results(test: Test, clusters: Sequence[Judgement], coverage: Coverage,
         is_out_of_memory=last.checks[last.deciding_check].is_out_of_memory,
         lists_wrong_clocks=True,
         last_point=last.last_point or UNSET,
+        preceding_faults=last.preceding_faults or UNSET,
         # What has happened.
         operations=last.operations,
         errors=last.errors,

@@ -23,13 +23,16 @@ from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.agent.log_search.stream import CHUNK_BYTES, LogSearch, SearchedLog, Stream
 from splitbrain.harness.checks.doubts import apply_doubts
+from splitbrain.harness.checks.fetched_logs import FetchedLogs
 from splitbrain.harness.checks.history import build_history, describe_result, require_result
 from splitbrain.harness.checks.invariants import check_traces, describe_invariants
 from splitbrain.harness.checks.judge import count_operations
-from splitbrain.harness.checks.logs import FetchedLogs, check_log_patterns
+from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
+from splitbrain.harness.checks.preceding import list_preceding_faults
 from splitbrain.harness.checks.results import Results
-from splitbrain.harness.cluster.ledger import HISTORY_CHECK, LOGS, RECOVERY, Excuse
+from splitbrain.harness.checks.sightings import find_first_panic
+from splitbrain.harness.cluster.ledger import EXITS, HISTORY_CHECK, LOGS, RECOVERY, Excuse
 from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.impact import fault_rows
@@ -113,10 +116,12 @@ def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event
     known = checkpoint.results
     workload = test.configure_workload(checkpoint.versions, checkpoint.isolation)
     excuses = known.excuses if known.lists_wrong_clocks else None
+    logs = search_stored_logs(run, test.nodes, checkpoint.logs, checkpoint.fatal_log_patterns, checkpoint.log_sizes)
     searches = {
         HISTORY_CHECK: partial(check_stopped_history, workload, events, excuses, test.check_limit_s),
         "invariants": partial(_check_traces, test, checkpoint, run),
-        LOGS: partial(_check_logs, test, checkpoint, run),
+        LOGS: partial(_check_logs, checkpoint, logs),
+        EXITS: partial(_rule_out_panics, logs),
     }
     checks: dict[str, Check] = {}
     undecided = [f"the check {name} had failed, but {_STOPPED}" for name in checkpoint.unconfirmed]
@@ -136,6 +141,7 @@ def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event
         return None
     deciding = next(iter(failed))
     end_s = events[-1].time / 1e9 if events else 0.0
+    faults = fault_rows(events)
     return replace(
         known,
         verdict=Verdict.INVALID,
@@ -144,18 +150,22 @@ def judge_stopped_run(test: Test, checkpoint: Checkpoint, events: Sequence[Event
         checks={**failed, RECOVERY: _NO_VIOLATION},
         untried=[_STOPPED],
         operations=count_operations(events),
-        faults=fault_rows(events),
+        faults=faults,
+        preceding_faults=list_preceding_faults(failed, faults, lambda _, failure: _date(failure)),
         excuses=[replace(excuse, end=min(excuse.end, max(end_s, excuse.begin))) for excuse in known.excuses],
     )
+
+
+def _date(failure: CheckFailure) -> float:
+    return failure.period.end_s if failure.period else math.inf
 
 
 def _apply_earlier_doubts(checks: Mapping[str, Check], excuses: Sequence[Excuse]) -> dict[str, Check]:
     """Apply each doubt, unless it arose only after a violation was complete."""
     applied: dict[str, Check] = {}
     for name, check in checks.items():
-        ends_s = (failure.period.end_s if failure.period else math.inf for failure in check.failures)
         # The checkpoint has only such exits and log lines as came before any late doubt.
-        end_s = min(ends_s, default=math.inf) if name == HISTORY_CHECK else 0.0
+        end_s = min(map(_date, check.failures), default=math.inf) if name == HISTORY_CHECK else 0.0
         applied |= apply_doubts({name: check}, [excuse for excuse in excuses if excuse.begin <= end_s])
     return applied
 
@@ -237,23 +247,38 @@ def _search_log(path: Path, size: int, patterns: Sequence[str]) -> SearchedLog:
     return search.report(())
 
 
-def _check_logs(test: Test, checkpoint: Checkpoint, run: Path) -> Check:
-    """Search what the stored logs held before the stop. Raises `UndecidedError` unless all of that can be judged."""
-    sizes = checkpoint.log_sizes
-    stored = measure_logs(run, test.nodes, checkpoint.logs)
-    if not checkpoint.fatal_log_patterns or not stored:
-        return _NO_VIOLATION
-
+def search_stored_logs(
+    run: Path,
+    nodes: Sequence[str],
+    logs: Sequence[str],
+    patterns: Sequence[str] = (),
+    sizes: Mapping[str, int] | None = None,
+) -> FetchedLogs:
+    """Search the logs in a run's directory. With `sizes`, only so much of each counts; see `measure_logs`."""
     searched = defaultdict[str, dict[str, SearchedLog]](dict)
-    for name, size in stored.items():
+    for name, size in measure_logs(run, nodes, logs).items():
         node, _, log = name.partition("/")
         settled_size = size if sizes is None else min(size, sizes.get(name, 0))
-        searched[node][log] = _search_log(run / name, settled_size, checkpoint.fatal_log_patterns)
-    check = check_log_patterns(checkpoint.fatal_log_patterns, FetchedLogs(run, searched), checkpoint.results.excuses)
+        searched[node][log] = _search_log(run / name, settled_size, patterns)
+    return FetchedLogs(run, searched)
+
+
+def _rule_out_panics(logs: FetchedLogs) -> Check:
+    """Raise `UndecidedError` if a log has a panic. Only the run could know whether it belongs to an allowed exit."""
+    if panic := find_first_panic(logs):
+        raise UndecidedError(f"{panic.node}/{panic.log} has a panic, but {_STOPPED}")
+    return _NO_VIOLATION
+
+
+def _check_logs(checkpoint: Checkpoint, logs: FetchedLogs) -> Check:
+    """Judge the fatal lines. Raises `UndecidedError` unless all of the logs can be judged."""
+    if not checkpoint.fatal_log_patterns or not logs.searched:
+        return _NO_VIOLATION
+    check = check_log_patterns(checkpoint.fatal_log_patterns, logs, checkpoint.results.excuses)
     # A run that was killed could not note where its logs have secrets, so no line of it may be quoted.
     if check.verdict is Verdict.UNKNOWN:
         raise UndecidedError("a part of its logs was not searched, or a fatal line may be due to a fault")
-    if sizes is not None or not check.failures:
+    if checkpoint.log_sizes is not None or not check.failures:
         return check
     violations = [each.violation for each in check.failures if isinstance(each.violation, DescribedViolation)]
     return failed_check([CheckFailure(f"{each.rule}: see {each.line}", "", each) for each in violations])

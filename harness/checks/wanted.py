@@ -5,32 +5,29 @@ This never changes a verdict, and drops no failure.
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.anomalies.signature import find_violated_rule
-from splitbrain.checkers.budget import Budget, Meter
-from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.checks.node_exits import check_exits
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS
-from splitbrain.harness.failures.signature import Signature, all_signatures, reword_signature, signature_of
+from splitbrain.harness.failures.rewording import reword_signatures
+from splitbrain.harness.failures.signature import ANY_RULE, Signature, all_signatures, signature_of
 from splitbrain.harness.safety.placeholders import could_stand_for
 
 
 def format_without_shape(signature: Signature) -> str:
     """Return the check and the rule, such as `linearizable: lost write`."""
-    return str(replace(signature, shape=""))
+    return signature.checker if signature.rule == ANY_RULE else str(replace(signature, shape=""))
 
 
 def is_wanted(wanted: str, signature: Signature) -> bool:
     """Return whether `wanted` is this signature, with or without its shape, or just its check."""
-    wanted = reword_signature(wanted)  # it may have been copied from a stored file
+    wanted = reword_signatures(wanted)  # it may have been copied from a stored file
     texts = (str(signature), format_without_shape(signature), signature.checker)
     return any(could_stand_for(wanted, text) or could_stand_for(text, wanted) for text in texts)
 
@@ -57,18 +54,3 @@ def put_wanted_first(wanted: str, checks: dict[str, Check]) -> dict[str, Check]:
         reordered = replace(check, reason=first.reason, detail=first.detail, violation=first.violation, others=others)
         return {name: reordered} | {other: checks[other] for other in checks if other != name}
     return checks
-
-
-def select_violation(result: Result, rule: str, events: Sequence[Event], budget: Budget) -> Result:
-    """Return a checker's result on the events with a violation of that rule in place of its first, if there is one."""
-    from splitbrain.checkers.further_violations import find_all_violations  # valid runs do not need it
-
-    if result.isolation is not None:
-        anomalies = sorted(result.isolation.anomalies, key=lambda anomaly: anomaly.rule != rule)
-        return dataclasses.replace(result, isolation=replace(result.isolation, anomalies=anomalies))
-    if result.violation is not None:
-        fault_times = [event.time for event in events if event.process == NEMESIS]
-        for violation in find_all_violations(result, Meter(budget), fault_times).violations:
-            if find_violated_rule(violation).rule == rule:
-                return result.with_violation(violation)
-    return result

@@ -308,20 +308,17 @@ class Cluster(LiveNodes):
     async def describe_last_output(self, nodes: Sequence[Node], label: str) -> list[Problem]:
         """Return a problem for each group of nodes with the same last line of output, including how they exited.
 
-        Of a node that has exited, it quotes the cause instead. The last line is still what signatures depend on.
+        Of a node that has exited, it quotes the cause instead.
         """
         quotes = await self.environment.on_all(nodes, lambda node: quote_exit(self.environment, node))
-        last_lines = await self.environment.on_all(nodes, self.environment.last_log_line)
         endings = await self.environment.on_all(nodes, self.environment.unexpected_exits)
         return [
             Problem(
-                "; ".join(
-                    f"{', '.join(same)} {label}: {quote}" for quote, same in _group_by_line(group, quotes).items()
-                ),
-                rule="and a node exited",
-                endings=[endings[node][-1]._replace(words=last_lines[node]) for node in group if endings[node]],
+                f"{', '.join(group)} {label}: {quote}",
+                rule="a node exited",
+                endings=[self.exits.hide_secrets(endings[node][-1]) for node in group if endings[node]],
             )
-            for group in _group_by_line(nodes, last_lines).values()
+            for quote, group in _group_by_line(nodes, quotes).items()
         ]
 
 

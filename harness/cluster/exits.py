@@ -13,6 +13,7 @@ import msgspec
 from splitbrain.harness.agent.causes import find_cause
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS, ProcessExit
 from splitbrain.harness.environments.base import Machines, Node
+from splitbrain.harness.failures.titles import Hide, hide_secrets
 from splitbrain.harness.safety.escape import short
 
 _POLL_S = 1.0
@@ -77,6 +78,8 @@ class ExitMonitor:
 
     def __init__(self, machines: Machines) -> None:
         self.seen: list[Exit] = []
+        self.hide: Hide = str
+        """Returns a text without the run's secrets."""
         self._machines = machines
         self._seen_counts: Counter[tuple[Node, int, int]] = Counter()
         self._seen_until_ns: dict[Node, int] = {}
@@ -104,8 +107,12 @@ class ExitMonitor:
                 ending = ending._replace(words=await machines.last_log_line(node))
             if counts[key] > self._seen_counts[key]:  # another poll may have added it meanwhile
                 self._seen_counts[key] += 1
-                self._append(node, ending)
+                self._append(node, self.hide_secrets(ending))
         self._seen_until_ns[node] = max(began_ns, self._seen_until_ns.get(node, 0))
+
+    def hide_secrets(self, ending: ProcessExit) -> ProcessExit:
+        """Return the exit with a report that may become a title."""
+        return ending._replace(report=ending.report and hide_secrets(ending.report, self.hide))
 
     def _append(self, node: Node, ending: ProcessExit) -> None:
         since_ns = self._seen_until_ns.get(node, 0)

@@ -201,6 +201,11 @@ class Excuse(msgspec.Struct, kw_only=True):
     def overlaps(self, earliest_ns: int, latest_ns: int) -> bool:
         return self.begin <= latest_ns / 1e9 and earliest_ns / 1e9 <= self.end
 
+    def covers_output(self, offset: int) -> bool:
+        """Return whether the node has printed the byte at this offset during the period."""
+        begin, end = self.output
+        return begin <= offset and (end is None or offset < end)
+
     @property
     def wrong_clock(self) -> WrongClock | None:
         """The excuse as the checkers take it; None if it is not about a clock."""

@@ -38,6 +38,7 @@ from splitbrain.harness.agent.measurements import (
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.environments.digest import Digest
+from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.environments.points import CrashPoints, PointNames, PointWatch, RequestProxies
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
 from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
@@ -465,11 +466,15 @@ class Machines(Runtime):
     async def fetch(self, directory: Path) -> None:
         """Copy each node's log and trace to `directory/<node>/`; what is missing is a warning."""
 
-    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog]:
-        """Return the fatal lines that the node has logged so far, by the names in `System.logs`. Call `fetch` first.
+    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog] | None:
+        """Return the reports and the fatal lines that the node has logged so far, by log. Call `fetch` first.
 
-        A log that is not in the result has not been searched.
+        A log that is not in the result has not been searched. The result is None if the node has never been a program.
         """
+        return None
+
+    def get_log_times(self) -> Mapping[Node, LogTimes]:
+        """Return when the nodes' logs grew, unless `fetch` saves that."""
         return {}
 
 
@@ -529,7 +534,7 @@ class Programs(ABC):
         """Call `start` or `stop` of a custom fault where the adapter runs; see `systems.fault_methods`."""
 
     async def identify_images(self) -> Sequence[str]:
-        """Return a digest of the content of each of `Environment.images`."""
+        """Return a digest of the content of each of the system's own images."""
         return ()
 
 
@@ -565,7 +570,7 @@ class Environment(Machines, FaultActions, Connections):
 
     capabilities = frozenset(Capability) - {Capability.PACKET_REPLAY, Capability.LINK}
     images: Mapping[str, str] = {}
-    """After `setup`: the digests of the system's own images, if nodes run in those, by name or by service."""
+    """After `setup`: the ids of the images that nodes and helpers run in, by name, by service or by node."""
     passed_variables: Sequence[str] | None = None
     """The names of the shell's variables that nodes and helpers get; None if the nodes are not programs."""
 

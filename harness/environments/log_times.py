@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import accumulate
 from pathlib import PurePosixPath
 
 import msgspec
@@ -23,12 +25,15 @@ class LogTimes(msgspec.Struct, frozen=True):
 
     def date_byte(self, log: str, offset: int | None) -> int | None:
         """Return a time by which the log had its byte at this offset, or None if that is not known."""
-        time_ns = None
-        for mark_ns, size in reversed(self.logs.get(log, ())):  # backwards, since a program may have emptied its log
-            if offset is None or size <= offset:
-                break
-            time_ns = mark_ns
-        return time_ns
+        return None if offset is None else self.date_bytes(log, [offset])[0]
+
+    def date_bytes(self, log: str, offsets: Iterable[int]) -> list[int | None]:
+        """Do the same as `date_byte` for many offsets."""
+        marks = self.logs.get(log, ())
+        # A program may have emptied its log, so a size counts only if the log has never been smaller since.
+        lasting_sizes = [*accumulate((size for _, size in reversed(marks)), min)][::-1]
+        indexes = (bisect_right(lasting_sizes, offset) for offset in offsets)
+        return [marks[index][0] if index < len(marks) else None for index in indexes]
 
 
 def list_other_logs(logs: Sequence[str]) -> list[str]:

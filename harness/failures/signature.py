@@ -1,9 +1,9 @@
 """Failure signatures, which identify two failing runs as the same bug. This module does no I/O.
 
 A signature consists of the failed check, the violated rule and the shape of the counterexample. It omits everything
-that varies by chance: keys, values, times, processes, log lines and paths. Two bugs that look alike to clients, such as
-two causes of stale reads, have the same signature. Baselines store signatures, so changing their text makes accepted
-failures look new.
+that varies by chance: keys, values, times, processes and paths. The rule of a crash is its title (`titles`). Two bugs
+that look alike to clients, such as two causes of stale reads, have the same signature. Baselines store signatures, so
+changing their text makes accepted failures look new, unless `rewording` knows the earlier text.
 
 For locks, custom models, and isolation levels that ignore real time, signatures do not distinguish lost writes from
 stale reads. Before a lost write is accepted in a baseline, check whether the other nodes have the write: the final read
@@ -24,7 +24,7 @@ from typing import Protocol
 
 import msgspec
 
-from splitbrain.harness.agent.measurements import CRASH_SIGNALS
+from splitbrain.harness.failures.rewording import reword_signatures
 from splitbrain.harness.safety.placeholders import without_names
 
 _QUOTED_OR_BRACKETED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
@@ -45,15 +45,8 @@ _ROW = (
 For example: `  > 1.20 .. 1.35  3: write [x] 5 -> ok @7`.
 """
 
-REWORDINGS = {" s after the last ": " in time after the last ", " within s while ": " in time while "}
-"""Some stored rules are sentences without their numbers. They must never change, so they are reworded when shown."""
-
-
-def reword_signature(text: str) -> str:
-    """Return a rule, or a part of a signature, as it is shown."""
-    for stored, shown in REWORDINGS.items():
-        text = text.replace(stored, shown)
-    return text
+ANY_RULE = "any failure"
+"""The rule of a recorded crash whose title cannot be found out. Every failure of its check counts as a recurrence."""
 
 
 class Signature(msgspec.Struct, frozen=True, order=True):
@@ -71,7 +64,7 @@ class Signature(msgspec.Struct, frozen=True, order=True):
     """
 
     def __str__(self) -> str:
-        return f"{self.checker}: {reword_signature(self.rule)}" + (f" ({self.shape})" if self.shape else "")
+        return reword_signatures(f"{self.checker}: {self.rule}") + (f" ({self.shape})" if self.shape else "")
 
 
 class Identity(msgspec.Struct, frozen=True):
@@ -116,25 +109,13 @@ def all_signatures(checker: str, check: FailedCheck) -> list[Signature]:
 
 
 def is_same_failure(first: Signature, second: Signature) -> bool:
-    """Return whether the signatures are equal, apart from two differences that say nothing about the bug.
+    """Return whether the signatures are equal in today's words, apart from the names that stand for secrets.
 
-    A secret's placeholder has the name of its variable, which depends on the shell. A run reports only the first rule
-    that it breaks of each invariant of Raft, and chance decides which rule that is.
+    Such a name is that of a variable, which depends on the shell.
     """
-    if first.checker != second.checker:
-        return False
-    if first.checker == "invariants":
-        return _name_invariant(first.rule) == _name_invariant(second.rule)
-    has_same_rule = without_names(first.rule) == without_names(second.rule)
-    return has_same_rule and without_names(first.shape) == without_names(second.shape)
-
-
-def _name_invariant(rule: str) -> str:
-    """Return the name with which the rule of an invariant begins."""
-    from splitbrain.checkers.raft.violations import Property
-
-    names = (invariant.value[0] for invariant in Property)
-    return next((name for name in names if rule.startswith(f"{name} ")), rule)
+    return first == second or (
+        first.checker == second.checker and without_names(str(first)) == without_names(str(second))
+    )
 
 
 def plain_words(message: str, values: Collection[str] = ()) -> str:
@@ -162,29 +143,6 @@ def _mask_values(message: str, values: Collection[str]) -> str:
         return message
     # Neither a part of a longer word, nor the "s" of "leader's", nor the "b" of b'bytes'.
     return re.sub(rf"(?<![^\W_])(?<!\w')(?!b')(?:{'|'.join(map(re.escape, occurring))})(?![^\W_])", "0", message)
-
-
-def format_crash_rule(signal: str) -> str:
-    """Return the rule in the signature of a crash. Baselines store it, so it must never change."""
-    return f"a node crashed with {signal}"
-
-
-def format_panic_rule(status: int, kind: str) -> str:
-    """Return the rule in the signature of a panic or an uncaught exception. It must never change either."""
-    return f"a node exited with code {status} after {kind}"
-
-
-def is_recovery_failure_of_crash(failure: Signature, crash: Signature) -> bool:
-    """Return whether `failure` is that of a cluster which did not recover from the same kind of exit as `crash`."""
-    if (failure.checker, crash.checker) != ("recovery", "exits"):
-        return False
-    if panic := re.match(r"(a node exited with code \d+ )after ", crash.rule):
-        return f"{failure.rule} ".startswith(panic[1])
-    return any(
-        failure.rule.startswith((f"a node was ended by {signal}", f"a node exited with code {status}"))
-        for status, signal in CRASH_SIGNALS.items()
-        if crash.rule == format_crash_rule(signal)
-    )
 
 
 class _PrintedOperation(msgspec.Struct, frozen=True):

@@ -17,6 +17,7 @@ from splitbrain.checkers.history.display import pluralize
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import ErrorShare, error_shares
+from splitbrain.harness.checks.liveness import STALL, UNSERVED_UNDER
 from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.checks.outcome import DescribedViolation
 from splitbrain.harness.checks.results import Results
@@ -69,14 +70,14 @@ _PROPERTY_MEANING = _MEANING | {
 }
 
 _FAILURE_MEANING = {
-    "exits": "a node crashed",
+    "exits": "a node crashed or panicked",
     "recovery": "the cluster did not recover",
     "log-patterns": "a node logged a fatal error",
 }
 
 _OUTAGE_MEANING = {
-    "while no fault was in force": "the cluster stalled",
-    "while only ": "the cluster did not serve under a persistent fault",
+    STALL: "the cluster stalled",
+    UNSERVED_UNDER: "the cluster did not serve under a persistent fault",
 }
 """The failures of the check `recovery` after which the cluster may well have recovered, by words of their rules."""
 
@@ -278,7 +279,7 @@ def name_outage(results: SavedResults) -> str | None:
     check = results.checks.get("recovery")
     if check is None or check.verdict is not Verdict.INVALID:
         return None
-    rule = signature_of("recovery", check).rule
+    rule = str(signature_of("recovery", check))
     return next((text for words, text in _OUTAGE_MEANING.items() if words in rule), None)
 
 

@@ -71,6 +71,10 @@ class RunSecrets:
     def hide_in_notices(self, say: Say) -> Say:
         return lambda notice: say(self.find().hide(notice))
 
+    def hide_in_text(self, text: str) -> str:
+        """Return a text from a node's log without secrets, including those that only the text itself reveals."""
+        return self._hide_in([text], self._public_texts)[0][0]
+
     def hide_in_checks(self, cluster: Judgement) -> Judgement:
         """Return the judgement without secrets in the results of its checks."""
         checks, _ = self._hide_in(cluster.checks, self._public_texts)

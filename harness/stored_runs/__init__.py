@@ -9,6 +9,7 @@ and `current` to the run that started last. A run has only the files that apply 
 - `report.txt`: The report as text.
 - `report.html`: The report as a page.
 - `artefact.json`: What is needed to reproduce a failure.
+- `recurrence.json`: How often the failure recurs, once `replay --prove-fix` or `shrink` has measured that.
 - `interrupted`: An empty file that marks a run which a signal interrupted. SIGKILL leaves no such file.
 - `status.jsonl`: On real nodes, samples of each node's status.
 - `node-files.json`: The list of the files that real nodes left in their directories.

@@ -17,6 +17,7 @@ from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.results import Results
+from splitbrain.harness.cluster.ledger import EXITS, RECOVERY
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failures.signature import Signature, signature_of
@@ -70,6 +71,10 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The steps that repeat the last rounds, if their steps were chosen at random or wait for crash points."""
     names_dirty_reads: bool | msgspec.UnsetType = msgspec.UNSET
     """Not used."""
+    has_titles: bool | msgspec.UnsetType = msgspec.UNSET
+    """True if the `failure` is one of the checks `exits` and `recovery`. Without this field, such a failure may lack
+    its title, which a replay then reads from the run's logs.
+    """
 
 
 class OtherVersion(UsageError):  # noqa: N818 - as its base class
@@ -84,16 +89,18 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
     if closing and not test.closing_faults and not _precedes_closing_faults(results):
         # A schedule or a scenario that is made from this test has no profile, but must look at every copy too.
         test = msgspec.structs.replace(test, closing_faults=",".join(closing))
+    failure = first_signature(results) if results else None
     return Artefact(
         format=FORMAT,
         version=test.version,
         seed=test.seed,
-        failure=first_signature(results) if results else None,
+        failure=failure,
         digest=results.digest if results else None,
         definition=test,
         schedule=schedule_from_history(events, test.lasting, results.began_ns if results else None),
         versions=results.versions if results else msgspec.UNSET,
         scenario=_join_recorded_rounds(results) or msgspec.UNSET,
+        has_titles=(failure is not None and failure.checker in (EXITS, RECOVERY)) or msgspec.UNSET,
     )
 
 
@@ -165,6 +172,8 @@ def _build_from_run_directory(run: RunDirectory) -> Artefact:
     content = _read_bytes(run.definition)
     test = _upgrade_workload_name(_decode(run.definition, content, Test), content)
     results = _decode(run.results, _read_bytes(run.results), Results, test.version) if run.results.exists() else None
+    if not run.history.exists():
+        raise UsageError(f"{run.path}: this run has neither a recorded failure nor a history; name a failed run")
     untrusted.require_file(run.history)
     with open_binary(run.history) as lines:
         events = [event for _, event in jsonl.parse_events(lines, str(run.history), "drop")]

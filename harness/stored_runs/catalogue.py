@@ -19,7 +19,7 @@ import msgspec
 
 from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failures.signature import REWORDINGS, reword_signature
+from splitbrain.harness.failures.rewording import reword_signatures
 from splitbrain.harness.nemesis.option import is_exploring
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord, MissingRecord, is_text, require_file
@@ -133,10 +133,9 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
         if self.exactly is not None:
             conditions.append(("cell = ?", [self.exactly.key]))
         if self.signature is not None:
-            # Both the filter and the entries that an earlier release has made may have the stored wording.
-            column = "replace(" * len(REWORDINGS) + "signature" + ", ?, ?)" * len(REWORDINGS)
-            rewordings = [text for pair in REWORDINGS.items() for text in pair]
-            conditions.append((f"instr({column}, ?)", [*rewordings, reword_signature(self.signature)]))
+            # The entries that an earlier release has made have the stored wording, and so may the filter.
+            condition = "signature IS NOT NULL AND (instr(signature, ?) OR instr(reword(signature), ?))"
+            conditions.append((condition, [self.signature, reword_signatures(self.signature)]))
         text = " AND ".join(condition for condition, _ in conditions) or "1"
         return text, [value for _, values in conditions for value in values]
 
@@ -428,6 +427,7 @@ def _connect(path: Path | str) -> sqlite3.Connection:
     """Open a catalogue, creating or recreating its tables if necessary. Raises as `_initialize_schema` does."""
     connection = sqlite3.connect(path, timeout=_BUSY_TIMEOUT_S)
     try:
+        connection.create_function("reword", 1, reword_signatures, deterministic=True)
         _initialize_schema(connection, path)
     except BaseException:
         connection.close()

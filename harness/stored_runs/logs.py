@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.cluster.ledger import LOGS
 from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.safety.untrusted import node_files
 from splitbrain.harness.store import FATAL_LINES, LOG_TIMES
@@ -45,9 +46,9 @@ class CitedLine(NamedTuple):
     number: int
 
 
-def find_cited_line(run: Path, results: SavedResults) -> CitedLine | None:
-    """Return the fatal line that the results cite, if there is one and the run has its log."""
-    position = results.find_fatal_line()
+def find_cited_line(run: Path, results: SavedResults, check: str = LOGS) -> CitedLine | None:
+    """Return the fatal line or the panic that the check cites, if there is one and the run has its log."""
+    position = results.find_cited_position(check)
     if position is None:
         return None
     path = _find_log(run, position.node, position.log)

@@ -13,6 +13,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exercised import PairRow, Request
 from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.definition.spellings import Spellings
+from splitbrain.harness.failures.preceding import PrecedingFaults
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.safety.untrusted import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
@@ -157,6 +158,8 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """One entry for each kind of warning. Without this field, splitbrain derives the entries from `warnings`."""
     conditions: tuple[PairRow, ...] = ()
     """In a run of the profile `points-actions`, each action under each condition."""
+    preceding_faults: tuple[PrecedingFaults, ...] = ()
+    """The faults that had begun before each violation. Earlier releases did not record them."""
 
     def list_warnings(self) -> Sequence[WarningRow]:
         """Return each kind of warning that the run has."""

@@ -11,7 +11,6 @@ import msgspec
 from splitbrain.checkers.history import Process
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.cluster.ledger import LOGS
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import Integer
@@ -20,7 +19,7 @@ from splitbrain.harness.stored_runs.run import (
     SavedResults,
     convert_or_none,
 )
-from splitbrain.harness.timeline.entry import MAX_CAUSE_LENGTH, TimelineEntry, to_seconds
+from splitbrain.harness.timeline.entry import MAX_CAUSE_LENGTH, TimelineEntry
 from splitbrain.harness.timeline.log_lines import date_line
 from splitbrain.harness.timeline.traces import parse_trace_event
 
@@ -93,20 +92,9 @@ def violation_s(results: SavedResults, check: str) -> float | None:
     return _date_violation(violation, results.origin) if violation else None
 
 
-def find_violation_period(results: SavedResults, check: str) -> tuple[float, float]:
-    """Return the times of the first call of that check's counterexample, and of its violation; infinite if unknown."""
-    violation = find_violation(results, check) or Violation()
-    calls_s = [to_seconds(op.call_time) for op in violation.window if op.call_time is not None]
-    begin_s = min(calls_s, default=math.inf)
-    end_s = _date_violation(violation, results.origin)
-    return begin_s, math.inf if end_s is None else end_s
-
-
 def find_fatal_line_s(run: Path, results: SavedResults, check: str) -> float | None:
     """Return when a node printed the line that made the check fail. None for other failures, or an unknown time."""
-    if check != LOGS:
-        return None
-    cited = find_cited_line(run, results)
+    cited = find_cited_line(run, results, check)
     return date_line(run, cited, results.origin) if cited else None
 
 

@@ -429,7 +429,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         patterns = self._system.fatal_log_patterns
         save = partial(save_log, names=names, target=target, since=self._logs_since, patterns=patterns)
         searched = await self._engine.call(f"read the log of {node}", save, READ_LIMIT_S + ENGINE_DEADLINE_S)
-        if patterns and await self._has_lost_output(node):
+        if await self._has_lost_output(node):
             searched = searched.add_omissions(["the engine has discarded its beginning; raise the log's `max-size`"])
         self._searched_output[node] = searched
 
@@ -442,8 +442,8 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         return False
 
     def _list_log_files(self) -> Sequence[str]:
-        return [name for name in self._system.logs if name != _LOG_FILE]
+        return [name for name in super()._list_log_files() if name != _LOG_FILE]
 
-    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog]:
-        output = {_LOG_FILE: self._searched_output[node]} if node in self._searched_output else {}
-        return {**await super().search_logs(node), **output}
+    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog] | None:
+        files = await super().search_logs(node)
+        return {**(files or {}), _LOG_FILE: self._searched_output[node]} if node in self._searched_output else files

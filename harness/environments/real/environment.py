@@ -81,7 +81,7 @@ from splitbrain.harness.nodes.variables import add_passed_variables, read_passed
 from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import LOG_TIMES, save
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.base import System, list_searched_logs
 from splitbrain.harness.systems.commands import (
     Commands,
     ask_adapter,
@@ -629,11 +629,11 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         return AgentLogSearch(self._call_agent, self._system, self._list_log_files())
 
     def _list_log_files(self) -> Sequence[str]:
-        """Return the adapter's logs that are files which the agents can read."""
-        return self._system.logs
+        """Return the logs to search that are files which the agents can read."""
+        return list_searched_logs(self._system)
 
-    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog]:
-        return await self._log_search.report(node)
+    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog] | None:
+        return await self._log_search.report(node) if node in self._links else None
 
     def _list_connected_nodes(self) -> list[Node]:
         """Return the nodes that have an agent. The others were never started."""

@@ -1,4 +1,4 @@
-"""Have the agents search the log files of their nodes for fatal lines; see `agent.log_search`."""
+"""Have the agents search the log files of their nodes for panics and fatal lines; see `agent.log_search`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class AgentLogSearch:
 
     def __init__(self, call_agent: AgentCall, system: System, names: Sequence[str]) -> None:
         self._call_agent = call_agent
-        self._names = names if system.fatal_log_patterns else ()
+        self._names = names
         self._omissions: defaultdict[tuple[Node, str], list[str]] = defaultdict(list)
         self._settings = {
             "names": list(names),

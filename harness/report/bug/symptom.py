@@ -15,9 +15,9 @@ from splitbrain.checkers.history import NEMESIS, Event, History, Key, Operation
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.checks.findings import MISSING_DATA_RULE
-from splitbrain.harness.checks.node_exits import ExitRow
+from splitbrain.harness.checks.node_exits import ExitRow, is_named_by
 from splitbrain.harness.checks.outcome import LivenessViolation
-from splitbrain.harness.cluster.ledger import EXITS, LOGS, RECOVERY
+from splitbrain.harness.cluster.ledger import EXITS, RECOVERY
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.report.bug.expectation import (
     KeyHistory,
@@ -109,19 +109,15 @@ class Symptoms:
 
     def _find_exit(self) -> ExitRow | None:
         rows = convert_or_none(self._results.exits, list[ExitRow]) or []
-        if self._check == EXITS:
+        if self._check == EXITS and self._results.find_cited_position(EXITS) is None:
             time_s = (self._violation.time_ns or 0) / 1e9
             return min((row for row in rows if row.is_failure), key=lambda row: abs(row.time - time_s), default=None)
         if self._check == RECOVERY:
-            # Baselines store these rules, so their words never change.
-            rule = f"{self._violation.rule} "
-            for row in reversed(rows):
-                if rule.startswith((f"a node exited with code {row.status} ", f"a node was ended by {row.signal} ")):
-                    return row
+            return next((row for row in reversed(rows) if is_named_by(row, self._violation.rule)), None)
         return None
 
     def _describe_fatal_line(self) -> Symptom | None:
-        cited = find_cited_line(self._run, self._results) if self._check == LOGS else None
+        cited = find_cited_line(self._run, self._results, self._check)
         if cited is None:
             return None
         with cited.path.open("rb") as log:

@@ -26,6 +26,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.clients.base import ANSWERS
+from splitbrain.harness.cluster.ledger import EXITS, LOGS
 from splitbrain.harness.definition.command_lines import bug_report_command, replay_command
 from splitbrain.harness.definition.options import describe_system
 from splitbrain.harness.failures.signature import Signature
@@ -85,7 +86,7 @@ from splitbrain.harness.safety.hiding import Secrets
 from splitbrain.harness.safety.untrusted import BadRecord, node_files
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.files import load_row
-from splitbrain.harness.stored_runs.logs import find_cited_line
+from splitbrain.harness.stored_runs.logs import CitedLine, find_cited_line
 from splitbrain.harness.stored_runs.run import (
     SavedResults,
     SavedTest,
@@ -170,7 +171,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     samples = _read_samples_by_node(directory)
     nodes = _read_node_timelines(directory, origin, samples, faults)
     data = _build_page_data(history, spans, scale, faults, example, test, nodes, secrets)
-    fatal_line = find_cited_line(directory, results) if results else None
+    fatal_line = _find_fatal_line(directory, results)
     violation = _find_violation_period(directory, results, data.window)
     logs = read_log_ends(directory)
     is_about_order = claims_linearizability(test.workload, test.consistency)
@@ -321,6 +322,11 @@ def _build_fault_period(row: FaultRow) -> FaultPeriod:
     return FaultPeriod(1000 * row.begin, end_ms, asked, row.resolved, evidence, list(row.evidence or ()))
 
 
+def _find_fatal_line(run: Path, results: SavedResults | None) -> CitedLine | None:
+    """Return the line of a panic that no exit followed, or else a line that matches a fatal pattern."""
+    return (find_cited_line(run, results, EXITS) or find_cited_line(run, results, LOGS)) if results else None
+
+
 def _find_violation_period(run: Path, results: SavedResults | None, counterexample: Period | None) -> Period | None:
     """Return when the first failed check failed, if it has a time."""
     name = next(iter(list_failed_checks(results)), "") if results else ""
@@ -413,7 +419,7 @@ def _describe_simulation(results: SavedResults) -> list[str]:
 
 def _suggest_commands(directory: Path, results: SavedResults | None, test: SavedTest) -> list[tuple[str, str]]:
     """Return the (purpose, command) pairs that apply to the run: replay, run again and check again."""
-    commands = [("check again", f"splitbrain check {shell(str(directory))}")]
+    commands = [("check the history again", f"splitbrain check {shell(str(directory))}")]
     if results and results.command and not (test.operations and results.verdict is Verdict.INVALID):
         commands.insert(0, ("run again", state_revision(results.command, directory)))
     if (directory / "artefact.json").exists():

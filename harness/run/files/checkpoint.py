@@ -23,10 +23,12 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exit_policy import find_unexplained_exits
-from splitbrain.harness.checks.logs import FetchedLogs, check_log_patterns
+from splitbrain.harness.checks.fetched_logs import FetchedLogs
+from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.node_exits import check_exits, exit_rows
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.checks.sightings import find_first_panic
 from splitbrain.harness.checks.stopped import NEVER_S, Checkpoint, begin_checkpoint, measure_logs
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.exits import Exit
@@ -105,7 +107,8 @@ class CheckpointWriter:
             sample = _Sample(
                 exits=exits, failed_checks=self._list_failed_checks(), fetched_logs=self._observations.logs
             )
-            if self._check_logs(sample, self._copy_excuses(sample)).verdict is Verdict.UNKNOWN:
+            has_panic = sample.fetched_logs is not None and find_first_panic(sample.fetched_logs) is not None
+            if has_panic or self._check_logs(sample, self._copy_excuses(sample)).verdict is Verdict.UNKNOWN:
                 # The stored logs must then stand in for the run's own search.
                 sample = replace(sample, log_sizes=self._measure_logs())
             self._samples = deque([sample])
@@ -157,6 +160,7 @@ class CheckpointWriter:
             origin=self._cluster.environment.origin,
             began_ns=observations.began_ns,
             system_version=observations.system_version,
+            images=self._cluster.environment.images or UNSET,
             passed_variables=UNSET if passed is None else passed,
         )
         secrets = self._secrets

@@ -57,5 +57,5 @@ async def examine_forming(test: Test, cluster: Cluster) -> Recovery | None:
     problem = await cluster.form(choose_forming_limit_s(test))
     if not problem:
         return None
-    cause = await cluster.wait_healthy(0) or Problem(problem, "it did not form")
+    cause = await cluster.wait_healthy(0) or Problem(problem, "the cluster did not form")
     return Recovery(findings=report_problem(cause))

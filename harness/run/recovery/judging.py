@@ -300,6 +300,7 @@ def judge_uptime(answers: Answers, terms: Terms) -> Obligation:
     refusals = [answer for duty in outages for answer in _list_refusals(answers[duty])]
     problem = f"it does not stay up: it had {len(outages)} outages, and never served for {STEADY_S:g} s between them"
     evidence = terms.gather(None, refusals)
-    failure = Obligation(topic=STEADY, outcome=FAILED, problem=problem, rule="it does not stay up", evidence=evidence)
+    rule = "the cluster does not stay up"
+    failure = Obligation(topic=STEADY, outcome=FAILED, problem=problem, rule=rule, evidence=evidence)
     rests_on_row = bool(outages) and all(duty.owing for duty in outages)
     return replace(failure, advice=_advise_on_row(outages[0].kind, terms)) if rests_on_row else failure

@@ -269,7 +269,7 @@ class Raft(System, HasCaveats):
             environment, environment.nodes[0], limit_s, _Request(op="write", key="last write")
         ):
             if environment.now_ns() >= deadline_ns:
-                return Problem("it serves reads, but no write", "it serves reads but no write")
+                return Problem("it serves reads, but no write", "the cluster serves reads but no write")
             await environment.sleep(_RETRY_DELAY_S)
         return None
 

@@ -139,8 +139,8 @@ def test_a_failed_check_is_shown_and_replayed(tmp_path, capsys):
     store = ["--store", str(tmp_path / "store")]
     assert call(["show", results["run"], *store]) == 0
     assert "signature      replicas: the custom check failed" in capsys.readouterr().out
-    assert call(["export", results["run"], "--pytest", str(tmp_path / "test_it.py")]) == 254
-    assert "the failure was replicas: the custom check failed" in capsys.readouterr().err
+    assert call(["export", results["run"], "--system", str(adapter), "--pytest", str(tmp_path / "test_it.py")]) == 0
+    assert "replicas: the custom check failed" in (tmp_path / "test_it.py").read_text()
 
 
 @pytest.mark.slow

@@ -9,9 +9,9 @@ import pytest
 
 from splitbrain import Event, System, Verdict
 from splitbrain.harness.agent.measurements import Panic
+from splitbrain.harness.agent.panics import add_output
 from splitbrain.harness.agent.processes.supervisor import MAX_LOG_BYTES, shorten_log
 from splitbrain.harness.agent.processes.tree import decode_exit_status
-from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope
 from splitbrain.harness.checks.exit_policy import ExitPolicy, find_unexplained_exits
 from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.node_exits import check_exits
@@ -19,10 +19,8 @@ from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, RECOVERY, Excuse
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failures.signature import Signature, all_signatures, is_recovery_failure_of_crash
+from splitbrain.harness.failures.signature import Signature, all_signatures
 from splitbrain.harness.stored_runs.artefact import first_signature
-from splitbrain.harness.stored_runs.jobs import Cell
-from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
 from support.runs.logs import search_logs
@@ -71,12 +69,16 @@ def judge_panic(policy=ADAPTER, status=1, **details):
     return check_exits([Exit("n1", ending, 0, 1)], policy)
 
 
-def test_a_panic_fails_the_run_with_a_signature_that_omits_its_details():
-    checks = [judge_panic(panic=Panic("an uncaught Python exception", f"KeyError: {key}")) for key in ("7", "'a'")]
-    crash = Signature("exits", "a node exited with code 1 after an uncaught Python exception KeyError")
-    assert [(check.verdict, all_signatures("exits", check)) for check in checks] == [(Verdict.INVALID, [crash])] * 2
-    accepted = [Signature("recovery", f"a node exited with code {code}") for code in ("1 KeyError", "1", "12")]
-    assert [is_recovery_failure_of_crash(failure, crash) for failure in accepted] == [True, True, False]
+def test_a_panic_fails_the_run_with_its_title_whatever_its_values_status_and_role():
+    traceback = (
+        'Traceback (most recent call last):\n  File "kv.py", line {}, in get\n    return data[key]\nKeyError: {}\n'
+    )
+    first = add_output(decode_exit_status(7, 1), traceback.format(7, "7"))
+    second = add_output(decode_exit_status(8, 1), traceback.format(9, "'a'"))._replace(role="router")
+    checks = [check_exits([Exit("n1", ending, 0, 1)], ADAPTER) for ending in (first, second)]
+    title = "KeyError in kv.get: return data[key]"
+    assert [all_signatures("exits", check) for check in checks] == [[Signature("exits", title)]] * 2
+    assert all(check.verdict is Verdict.INVALID and check.reason.startswith(title) for check in checks)
 
 
 def test_a_panic_changes_nothing_for_an_exit_that_is_expected_or_forbidden():
@@ -152,24 +154,6 @@ def test_bad_declarations_are_refused(attributes, told):
         type("Bad", (System,), attributes)
 
 
-@pytest.mark.parametrize(("signal", "is_accepted"), [("SIGSEGV", True), ("SIGABRT", False)])
-def test_a_baseline_that_accepts_the_failure_to_recover_accepts_the_crash(signal, is_accepted):
-    entry = AcceptedFailure(Signature("recovery", f"a node was ended by {signal}"), scope=Scope("kv", None))
-    crash = Signature("exits", "a node crashed with SIGSEGV")
-    row = Row(
-        run="run",
-        cell=Cell(env="local", system="kv"),
-        seed=1,
-        verdict=Outcome.INVALID,
-        reason="",
-        signatures=(crash, Signature("recovery", "a node was ended by SIGSEGV")),
-        began=0,
-        seconds=1,
-    )
-    baseline = Baseline(SCHEMA, [entry])
-    assert [baseline.accepts(row, failure) for failure in row.failures] == [is_accepted] * 2
-
-
 def write_logs(run, patterns=("panic",), **texts):
     for node, text in texts.items():
         (run / node).mkdir()
@@ -232,7 +216,7 @@ def test_a_segfault_is_the_reason_and_nobody_waits_for_the_node(tmp_path):
     assert results["reason"].startswith("n1 crashed with SIGSEGV")
     assert results["reason"].endswith("panic: index out of range")
     assert results["exits"][0]["last_lines"][-1].endswith("in main.go:17")
-    assert results["checks"]["recovery"]["violation"]["rule"] == "a node was ended by SIGSEGV"
+    assert results["checks"]["recovery"]["violation"]["rule"] == "a node crashed with SIGSEGV"
     assert "n1/node.log:2: panic" in results["checks"]["log-patterns"]["reason"]
 
 
@@ -257,7 +241,7 @@ def test_an_uncaught_exception_is_invalid_under_faults(tmp_path, env):
     options = ["--env", env, "--tuning", "end=exception", "--nemesis", "kill:interval=1", "--time-limit", "2"]
     results = run_json(write_adapter(tmp_path), *options, "--recovery-timeout", "2")
     assert results["verdict"] == "invalid"
-    assert results["checks"]["exits"]["violation"]["rule"].endswith("uncaught Python exception KeyError")
+    assert results["checks"]["exits"]["violation"]["rule"].startswith("KeyError in ")
 
 
 @pytest.mark.slow

@@ -77,8 +77,8 @@ def test_a_crash_counts_although_the_node_was_restarted(monkeypatch):
 
     monkeypatch.setattr(Node, "tick", buggy)
     check = simulate(**SHORT, nemesis="kill:all").results.checks["exits"]
-    assert (check.verdict, check.violation.rule) == ("invalid", "a node exited by itself KeyError")
-    assert check.reason.startswith("n2 exited with status 1")
+    assert (check.verdict, check.violation.rule) == ("invalid", "KeyError in test_liveness.buggy: a bug")
+    assert check.reason.startswith("KeyError in test_liveness.buggy: a bug. n2 exited with status 1")
 
 
 @pytest.mark.parametrize("kind", ["fail", "full", "corrupt"])

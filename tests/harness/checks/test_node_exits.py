@@ -1,14 +1,13 @@
-"""The signature of a crash says how a node ended, and nothing that differs between two runs with the same bug."""
+"""The signature of a crash says why a node ended, and nothing that differs between two runs with the same bug."""
 
 import asyncio
 
 import pytest
 
 from splitbrain.checkers.history import Event
+from splitbrain.harness.agent.panics import add_output
 from splitbrain.harness.agent.processes.tree import decode_exit_status
-from splitbrain.harness.checks.liveness import crash_violation
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.failures.signature import all_signatures
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.testing.keywords import define_case
@@ -38,7 +37,9 @@ class Machines:
         return node not in self.ended
 
     async def unexpected_exits(self, node):
-        return [decode_exit_status(7, status) for status in self.ended[node][:-1]]
+        return [
+            add_output(decode_exit_status(7, status), self.ended[node][-1] or "") for status in self.ended[node][:-1]
+        ]
 
     async def last_log_line(self, node):
         return self.ended[node][-1]
@@ -70,16 +71,17 @@ def rules(check):
 @pytest.mark.parametrize(
     ("how", "rule"),
     [
-        ((1, "fatal: out of file descriptors"), "a node exited with code 1"),
+        ((1, "fatal: segment 3 is damaged"), "fatal error: segment _ is damaged"),
         ((2, None), "a node exited with code 2"),
-        ((ABORTED, "panic: checksum mismatch in /srv/wal"), "a node was ended by SIGABRT"),
-        ((1, "KeyError: 'apple'"), "a node exited with code 1 KeyError"),
-        ((1, "n1: java.io.IOException: /srv/wal"), "a node exited with code 1 IOException"),
-        ((1, "cannot open /srv/LastError"), "a node exited with code 1"),
-        ((1, ABORTED, "after a restart"), "a node was ended by SIGABRT"),
+        ((2, "INFO serving"), "a node exited with code 2"),
+        ((ABORTED, "checksum mismatch in /srv/wal"), "SIGABRT: checksum mismatch in _"),
+        ((1, "cannot open /srv/LastError"), "exit: cannot open _"),
+        ((3, "cannot open /srv/wal"), "exit: cannot open _"),
+        ((1, -11, "after a restart"), "a node crashed with SIGSEGV"),
+        ((-9, "cannot open /srv/wal"), "a node was ended by SIGKILL"),
     ],
 )
-def test_the_signature_says_how_a_node_ended(how, rule):
+def test_the_signature_says_why_a_node_ended_or_else_how(how, rule):
     assert rules(recovery(n1=how)) == [rule]
 
 
@@ -87,19 +89,18 @@ def test_the_signature_says_how_a_node_ended(how, rule):
 def test_it_does_not_matter_which_and_how_many_nodes_ended(system):
     one = recovery(system, n2=(1, "KeyError: 'apple'"))
     two = recovery(system, n1=(1, "KeyError: 'pear'"), n3=(1, "KeyError: 7"))
-    assert rules(one) == rules(two) == ["a node exited with code 1 KeyError"]
+    assert rules(one) == rules(two) == ["exit: KeyError: _"]
 
 
 def test_each_way_in_which_nodes_ended_has_a_signature():
-    check = recovery(n1=(ABORTED, "bye"), n2=(1, "bye"))
-    assert rules(check) == ["a node exited with code 1", "a node was ended by SIGABRT"]
+    check = recovery(n1=(ABORTED, "bye"), n2=(1, "bye"), n3=(1, "FATAL the log has a hole"))
+    assert rules(check) == [
+        "a node crashed with SIGABRT",
+        "a node exited with code 1",
+        "fatal error: the log has a hole",
+    ]
 
 
 def test_a_node_whose_ending_is_unknown_is_still_reported():
     (rule,) = rules(recovery(n1=("bye",)))
-    assert rule.endswith("no answer from and a node exited")
-
-
-def test_the_built_in_raft_has_an_unusual_exit_code_in_its_signature():
-    usual, unusual = (crash_violation(Exit("n1", decode_exit_status(7, code), 0, 0)) for code in (1, 3))
-    assert (usual.rule, unusual.rule) == ("a node exited by itself", "a node exited by itself with code 3")
+    assert rule == "a node does not answer, and a node exited"

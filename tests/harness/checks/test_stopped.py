@@ -192,6 +192,14 @@ def test_a_log_without_its_middle_is_undecided_unless_the_rest_has_a_fatal_line(
     assert judge(tmp_path, **searched).verdict is Verdict.INVALID
 
 
+def test_a_panic_before_the_stop_leaves_the_run_undecided(tmp_path):
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1" / "node.log").write_text("ready\nthread 'core' panicked at src/log.rs:7:5:\nno vote\n")
+    assert judge(tmp_path, logs=["node.log"], log_sizes={"n1/node.log": len("ready\n")}) is None
+    with pytest.raises(UndecidedError):
+        judge(tmp_path, logs=["node.log"])
+
+
 @pytest.mark.integration
 def test_traces_that_end_anywhere_show_only_real_violations(splitbrain, tmp_path):
     words = ("run", "--env", "sim", "--nodes", 3, "--nemesis", "partition,kill", "--time-limit", 5, "--seed", 1)

@@ -14,7 +14,6 @@ import msgspec
 import pytest
 from ruamel.yaml import YAML
 
-from splitbrain import Event
 from splitbrain.harness.campaign.create import resolve_defaults
 from splitbrain.harness.campaign.plan.expand import expand_cells
 from splitbrain.harness.campaign.plan.load import load_plan
@@ -29,7 +28,7 @@ from splitbrain.harness.definition.leases import read_lease_margin_s, read_lease
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.replay.trust import with_code
-from splitbrain.harness.report.regression import render_live_test
+from splitbrain.harness.report.regression import render_repeated_test
 from splitbrain.harness.run.environment import require_possible
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
 from splitbrain.harness.store import save
@@ -316,7 +315,7 @@ def test_merged_files_are_one_system_everywhere(tmp_path, monkeypatch):
         Path(f"{name}.yml").write_text("services: {kv1: {image: other}}")
     test = define_case(seed=1, compose=["compose.yml", Path("a.yml")])
     assert parse_run_command(format_command(test))[0].system == test.system == "compose.yml:a.yml"
-    assert 'system="../compose.yml:../a.yml"' in render_live_test(test, None, tmp_path / "tests")
+    assert 'system="../compose.yml:../a.yml"' in render_repeated_test(test, None, None, tmp_path / "tests")
     done = run(tmp_path, "campaign", "--compose", "compose.yml", "--compose", "a.yml,b.yml", "--seeds", 1, "--dry-run")
     assert [f"compose.yml:{name}.yml" in done.stdout for name in "ab"] == [True, True], done.stderr
 
@@ -407,23 +406,20 @@ def test_the_catalogue_knows_which_file_and_client_a_run_tested(file):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("system", ["gone.yml", "gone.py"])
-def test_a_history_is_exported_without_the_file_that_its_record_names(tmp_path, file, system):
+def test_no_test_is_exported_for_a_file_that_only_its_record_names(tmp_path, file, system):
     test = msgspec.structs.replace(define(Options(system=file, env="docker", nemesis="none"), 1), system=system)
     save(tmp_path / "artefact.json", build_artefact(test, None, ()))
-    calls = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", 2)]
-    events = [
-        Event(time=index, process=0, type=type_, f=f, key=0, value=value)
-        for index, (type_, f, value) in enumerate(calls)
-    ]
-    (tmp_path / "history.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(events))
     done = run(tmp_path, "export", "artefact.json", "--pytest", "test_it.py")
-    assert (done.returncode, (tmp_path / "test_it.py").exists()) == (0, True), done.stderr
+    assert (done.returncode, (tmp_path / "test_it.py").exists()) == (254, False)
+    assert system in done.stderr
 
 
 def test_an_exported_test_finds_the_file_and_the_client(file, tmp_path, monkeypatch):
     monkeypatch.chdir(os.path.dirname(file))
     os.symlink("/bin/true", "client")
-    text = render_live_test(define(Options(system="compose.yml", env="docker", client="./client a"), 1), None, tmp_path)
+    text = render_repeated_test(
+        define(Options(system="compose.yml", env="docker", client="./client a"), 1), None, None, tmp_path
+    )
     relative = os.path.relpath(".", tmp_path)
     assert f'system="{relative}/compose.yml"' in text
     assert f'client="./{relative}/client a"' in text

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import product
 from types import SimpleNamespace
 
 import pytest
@@ -13,20 +12,18 @@ from splitbrain import simulate
 from splitbrain.checkers import History, Operation, check
 from splitbrain.checkers.history import Event, display
 from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
-from splitbrain.checkers.raft.violations import Finding
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
-from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.liveness import (
-    crash_violation,
+    Stall,
     lasting_fault_violation,
+    stall_violation,
     unhealthy_violation,
     unserved_violation,
 )
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.wanted import is_wanted
-from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.failures.signature import (
     Identity,
     Signature,
@@ -37,7 +34,7 @@ from splitbrain.harness.failures.signature import (
     without_details,
 )
 from splitbrain.harness.replay.recurrence import tally_replays
-from splitbrain.harness.systems.base import Problem
+from splitbrain.harness.systems.base import NodeStatus, Problem, System
 
 
 def found(*operations, model="versioned-register"):
@@ -97,33 +94,28 @@ def test_other_operations_and_other_rules_are_other_bugs():
 @pytest.mark.parametrize(
     ("violation", "rule"),
     [
-        (unserved_violation([7, 8], 60, "operation"), "liveness keys were not served s after the last operation"),
+        (unserved_violation([7, 8], 60, "operation"), "keys are not served"),
         (
             unserved_violation(["stock", None], 60, "fault was healed"),
-            "liveness keys were not served s after the last fault was healed",
+            "keys are not served",
         ),
         (
             lasting_fault_violation([7], 60, ["slow", "disk"]),
-            "liveness keys were not served within s while only slow and disk was in force",
+            "keys are not served under slow and disk",
         ),
         (
             unhealthy_violation("no quorum (2 of 5), says 'n3'", [], 60, "operation"),
-            "liveness the cluster was not healthy s after the last operation no quorum says",
+            "no quorum says",
         ),
         (
-            unhealthy_violation(Problem("n1 and n2 keep silent", "no answer from"), [], 9, "operation"),
-            "liveness the cluster was not healthy s after the last operation no answer from",
+            unhealthy_violation(Problem("n1 and n2 keep silent", "a node does not answer"), [], 9, "operation"),
+            "a node does not answer",
         ),
     ],
 )
 def test_a_cluster_that_does_not_recover_is_told_by_what_is_wrong_with_it(violation, rule):
     check = Check("invalid", violation.sentence, violation=violation)
     assert signature_of("recovery", check) == Signature("recovery", rule)
-
-
-def test_every_broken_invariant_has_a_rule_of_its_own():
-    rules = [finding.rule() for finding in Finding]
-    assert len(set(rules)) == len(rules)
 
 
 def test_what_is_left_out_of_the_words_of_others():
@@ -182,10 +174,8 @@ def test_a_value_removes_no_words_that_it_only_shares_with_a_message(reason, res
     assert signature_of("linearizable", custom_check(reason, result)).rule == reason
 
 
-def test_log_lines_and_paths_are_in_no_signature():
-    crash = crash_violation(Exit("n1", ProcessExit(1, 1, words="OSError: cannot open /srv/wal"), 0, 0))
-    assert crash.rule == "a node exited by itself OSError"
-    assert unhealthy_violation("no file /srv/wal", [], 60, "operation").rule.endswith(" no file")
+def test_paths_are_in_no_signature():
+    assert unhealthy_violation("no file /srv/wal", [], 60, "operation").rule == "no file"
 
 
 def test_a_signature_is_one_line_for_people():
@@ -268,29 +258,68 @@ def test_an_invariant_has_one_signature_however_many_nodes_had_the_entry():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("recorded", "failed"), [(Finding.ACKED_OTHER_ENTRY, 1), (Finding.TWO_LEADERS, 0)])
+@pytest.mark.parametrize(
+    ("recorded", "failed"),
+    [
+        ("Truthful Acknowledgements", 1),
+        ("Truthful Acknowledgements acknowledged an entry that the leader does not have", 1),
+        ("Election Safety and were both elected in term", 0),
+    ],
+)
 def test_a_replay_fails_as_recorded_if_it_breaks_the_same_invariant(recorded, failed):
     results = simulate(mutant="D1", nemesis="none", nodes=3, seed=3, time_limit=2).results
-    assert tally_replays(Signature("invariants", recorded.rule()), [results]).failed == failed
+    assert tally_replays(Signature("invariants", recorded), [results]).failed == failed
+
+
+def find_problem(**statuses):
+    system = type("Led", (System,), {"has_leader": True})()
+    return system.problem(
+        ["n1", "n2"], {node: NodeStatus(leads=node == leader, leader=leader) for node, leader in statuses.items()}
+    )
+
+
+UNHEALTHY = "liveness the cluster was not healthy s after the last"
+EXITED = Problem("n1 ended", "a node exited")
 
 
 @pytest.mark.parametrize(
-    "violation",
+    ("stored", "violation"),
     [
-        unserved_violation([7], 60, "operation"),
-        lasting_fault_violation([7], 60, ["slow"]),
-        unhealthy_violation("no leader", (), 60, "operation"),
+        ("liveness keys were not served s after the last operation", unserved_violation([7], 60, "operation")),
+        ("liveness keys were not served s after the last fault was healed", unserved_violation([7], 60, "operation")),
+        (
+            "liveness keys were not served within s while only slow was in force",
+            lasting_fault_violation([7], 60, ["slow"]),
+        ),
+        (
+            "liveness no read succeeded while no fault was in force",
+            stall_violation(Stall("read", 0, 1, 9, "", True), 5),
+        ),
+        *(
+            (f"{UNHEALTHY} {words}", unhealthy_violation(problem, (), 60, "operation"))
+            for words, problem in {
+                "operation no leader": "no leader",
+                "operation": "7",
+                "fault was healed no answer from": find_problem(n1="n1"),
+                "fault was healed no answer from and a node exited": Problem.combine([find_problem(), EXITED]),
+                "fault was healed nodes lead none": find_problem(n1=None, n2=None),
+                "fault was healed nodes lead": find_problem(n1="n1", n2="n2"),
+                "fault was healed does not follow": find_problem(n1="n1", n2=None),
+            }.items()
+        ),
     ],
 )
-def test_a_rule_that_has_lost_its_number_is_shown_without_the_unit_and_found_either_way(violation):
-    signature = Signature("recovery", violation.rule)
-    assert "s" in violation.rule.split()
-    assert "s" not in str(signature).split()
-    assert is_wanted(str(signature), signature)
-    assert is_wanted(f"recovery: {violation.rule}", signature)
+@pytest.mark.parametrize("shape", ["", "after sync wal (write)"])
+def test_a_rule_of_an_earlier_release_is_the_same_failure_as_its_successor(stored, violation, shape):
+    old, new = Signature("recovery", stored, shape), Signature("recovery", violation.rule, shape)
+    assert is_same_failure(old, new)
+    assert str(old) == str(new) == f"recovery: {violation.rule}" + (f" ({shape})" if shape else "")
+    assert is_wanted(f"recovery: {stored}", new)
+    assert len(violation.rule.split()) <= 9
 
 
-def test_the_rules_of_one_invariant_cover_each_other():
-    signatures = {finding: Signature("invariants", finding.rule()) for finding in Finding}
-    for first, second in product(Finding, repeat=2):
-        assert is_same_failure(signatures[first], signatures[second]) == (first.property is second.property)
+def test_the_stored_rules_of_an_invariant_are_one_failure():
+    two_votes = Signature("invariants", "One Vote per Term voted for and for in term")
+    assert is_same_failure(two_votes, Signature("invariants", "One Vote per Term"))
+    assert is_same_failure(two_votes, Signature("invariants", "One Vote per Term forgot in term that it had voted for"))
+    assert not is_same_failure(two_votes, Signature("invariants", "Election Safety"))

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import json
-import runpy
 import shutil
 
 import pytest
 
-from splitbrain import check
 from support import ROOT, SUPPORT
 from support.processes import check_command
 from support.processes.local_commands import run_test
@@ -142,12 +140,3 @@ def test_the_lock_on_redis(tmp_path, faults, verdict):
     results = run_test(tmp_path, adapter, f"--nodes 1 --interval 2 --time-limit 10 --seed 1 --nemesis {faults}")
     assert results["verdict"] == verdict, results["reason"]
     assert ("two holders within one lease" in results["reason"]) == (verdict == "invalid")
-
-
-@pytest.mark.slow
-def test_an_exported_counterexample_keeps_its_times_and_leases(tmp_path):
-    adapter = f"{SUPPORT / 'toys' / 'lease_store.py'}:Fenced"
-    assert run_test(tmp_path, adapter, f"{QUIET} --seed 1 --tuning bug=grants-all")["verdict"] == "invalid"
-    assert run_forked("export", "run", "--pytest", "exported.py", "--system", adapter, cwd=tmp_path).returncode == 0
-    exported = runpy.run_path(str(tmp_path / "exported.py"))
-    assert check(exported["WINDOW"], exported["MODEL"]).violation.anomaly == "two holders within one lease"

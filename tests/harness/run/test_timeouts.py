@@ -126,7 +126,7 @@ def test_a_slow_restart_names_the_recovery_timeout(tmp_path):
     options = ["--nemesis", "restart:interval=1", "--time-limit", "3", "--tuning", "boot=5"]
     results = run_json(adapter, *options)
     assert "`recovery_timeout_s` or --recovery-timeout" in results["checks"]["recovery"]["reason"]
-    assert results["checks"]["recovery"]["violation"]["rule"].endswith("fault was healed no answer from")
+    assert results["checks"]["recovery"]["violation"]["rule"] == "a node does not answer"
 
 
 @pytest.mark.slow

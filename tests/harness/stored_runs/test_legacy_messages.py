@@ -29,7 +29,7 @@ OLD_POINT_SENTENCE = f"The last crash point was `{POINT}` on n1 (file wal), with
 def run(tmp_path):
     run = tmp_path / "tests" / "run"
     (run / "n1").mkdir(parents=True)
-    (run / "n1" / "node.log").write_text("up\npanic\nfatal\n")
+    (run / "n1" / "node.log").write_text("up\npanic\nit is fatal\n")
     save(run / "test.json", TEST)
     return run
 

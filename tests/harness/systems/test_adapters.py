@@ -245,8 +245,8 @@ class Queue(ObjectWorkload):
 @pytest.mark.integration
 def test_a_run_of_the_example_becomes_a_regression_test(stale_run, tmp_path):
     target = tmp_path / "test_stale.py"
-    assert call(["export", str(stale_run), "--pytest", str(target)]) == 0
-    assert "assert_linearizable" in target.read_text()
+    assert call(["export", str(stale_run), "--system", str(EXAMPLE), "--pytest", str(target)]) == 0
+    assert 'assert_fixed("linearizable: ' in target.read_text()
 
 
 @pytest.mark.slow

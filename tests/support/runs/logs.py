@@ -3,7 +3,7 @@
 from contextlib import closing
 
 from splitbrain.harness.agent.log_search.files import NodeLogs
-from splitbrain.harness.checks.logs import FetchedLogs
+from splitbrain.harness.checks.fetched_logs import FetchedLogs
 
 
 def search_logs(run, nodes, patterns, names=("node.log",)):

@@ -33,6 +33,7 @@ from splitbrain.harness.environments.base import (
 )
 from splitbrain.harness.environments.clock_modes import NO_CLOCK_READ
 from splitbrain.harness.environments.crash_recorder import CrashRecorder, NodeState
+from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.environments.real.runtime import boot_id
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.programs import support
@@ -55,7 +56,7 @@ from splitbrain.harness.nodes.timeouts import read_timeouts
 from splitbrain.harness.nodes.variables import add_passed_variables, list_local_names
 from splitbrain.harness.nodes.warnings import EVIDENCE, EVIDENCE_ADVICE
 from splitbrain.harness.store import PRINTED_LINES
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.base import System, list_searched_logs
 from splitbrain.harness.systems.commands import defines_upgrade_command, format_commands
 from splitbrain.harness.systems.run_state import get_run_state
 
@@ -176,8 +177,8 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
                 address = addresses[host.name]
                 port = self._system.port
                 location = NodeLocation(host.name, address, port, format_directory(index), sys.executable)
-                if patterns := self._system.fatal_log_patterns:
-                    host.log_search = NodeLogs(host.directory, self._system.logs, patterns)
+                logs = list_searched_logs(self._system)
+                host.log_search = NodeLogs(host.directory, logs, self._system.fatal_log_patterns)
                 self._nodes[host.name] = ProgramNode(host, index, location)
                 self._searches[host.name] = search = StrayData(host.directory, list)
                 self._resources.callback(search.close)
@@ -213,12 +214,15 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
             except OSError as error:
                 self.warnings.add(EVIDENCE, f"{name}: its logs could not be saved: {error}", EVIDENCE_ADVICE)
 
-    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog]:
+    async def search_logs(self, node: Node) -> Mapping[str, SearchedLog] | None:
         if node not in self._nodes:
-            return {}
+            return None
         search = self._nodes[node].host.log_search
         search.catch_up()
         return search.report()
+
+    def get_log_times(self) -> Mapping[Node, LogTimes]:
+        return {name: LogTimes({"node.log": [*node.host.output.marks]}) for name, node in self._nodes.items()}
 
     def list_versions(self) -> Mapping[str, str]:
         return {"python": ", ".join(self._python_versions), **_find_library_versions(self._opened_files.paths)}

@@ -69,7 +69,7 @@ class Host:
         self.disk = HostDisk(directory / "data", simulation.loop, random, self._list_open_flags)
         self.output = HostOutput(directory / "node.log", lambda line: on_line(name, line))
         self.log_search = NodeLogs(directory, (), ())
-        """The search for fatal lines. It has no logs unless the host is a node, and the adapter has patterns."""
+        """The search for panics and fatal lines. It has no logs unless the host is a node."""
         self._start_count = 0
         (directory / "tmp").mkdir()
 
@@ -80,7 +80,8 @@ class Host:
     def collect_output(self, is_final: bool = False) -> None:
         """Read what a program has printed and logged in its last step. `is_final` says that the program has ended."""
         self.output.collect(self.simulation.loop.now_ns, is_final)
-        self.log_search.catch_up()
+        if self.log_search.logs.keys() - {"node.log"}:  # the next step may empty or delete such a log
+            self.log_search.catch_up()
 
     def find_next_turn_ns(self, time_ns: int) -> int:
         """Return the first time from `time_ns` on at which the fault `slow` lets a program run."""
@@ -173,6 +174,8 @@ class HostOutput:
         self.descriptor = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o644)
         self.size = 0
         self.lines: deque[PrintedLine] = deque(maxlen=_MAX_LINES)
+        self.marks: deque[tuple[int, int]] = deque(maxlen=_MAX_LINES)
+        """The latest times at which the file grew, each with its new size."""
         self._on_line = on_line
         self._unfinished = b""
 
@@ -187,6 +190,7 @@ class HostOutput:
             data += b"\n"
         *complete, unfinished = data.split(b"\n")
         self.size = size
+        self.marks.append((time_ns, size))
         self._unfinished = unfinished[:MAX_LINE_LENGTH]
         for text in map(decode_line, complete):
             if text:

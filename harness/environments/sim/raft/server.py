@@ -6,12 +6,14 @@ part of the harness that imports raft_impl.
 
 from __future__ import annotations
 
+import traceback
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
 from random import Random
 
 from splitbrain.harness.agent.measurements import ProcessExit
+from splitbrain.harness.agent.panics import add_output
 from splitbrain.harness.environments.base import ClockSetting, Node
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
@@ -195,7 +197,10 @@ class SimServer:
         self._exit()
         self.error = str(error) if isinstance(error, OSError) else repr(error)
         if self._disk_errors() == self._disk_errors_at_start:
-            self.unexpected_exits.append(ProcessExit(self.boot, 1, words=self.error, time_ns=self._loop.now_ns))
+            ending = ProcessExit(self.boot, 1, words=self.error, time_ns=self._loop.now_ns)
+            # The report is what the same bug would print on a real node.
+            report = add_output(ending, "".join(traceback.format_exception(error))).report
+            self.unexpected_exits.append(ending._replace(report=report))
         if node is not None:
             node.close()
 
