@@ -285,28 +285,30 @@ class GateRunner:
         file = shell(str(path))
         command = f"splitbrain gate {shell(str(campaign.path))} --baseline {file} --write-baseline {file}"
         return [
-            f"new failures resemble entries of {path} that lack a scope, or that another version wrote. To rewrite the "
-            f"file with all failures of this campaign, and keep your notes, run `{command}`. Then review the file, and "
-            "delete the entries of bugs that are really new"
+            f"new failures resemble entries of {path} that lack their scope or faults, or that another version wrote. "
+            f"To rewrite the file with all failures of this campaign, and keep your notes, run `{command}`. Then "
+            "review the file, and delete the entries of bugs that are really new"
         ]
 
     def report(self, result: GateResult, archive: Path | None = None) -> None:
         """Write the requested files, the archive and the GitHub annotations. A failure does not change the decision."""
         options = self._options
         terminal = self._terminal
-        terminal.best_effort(f"--write-baseline {options.write_baseline}", lambda: self._write_baseline(result.rows))
+        terminal.best_effort(f"--write-baseline {options.write_baseline}", lambda: self._write_baseline(result))
         terminal.best_effort("--report", lambda: self._write_reports(result))
         saved_archive = save_archive(result.campaign, archive, terminal)
         self._annotate_on_github(result, saved_archive)
 
-    def _write_baseline(self, rows: Sequence[Row]) -> None:
-        """With `--write-baseline`, write a baseline that accepts what `rows` have, and print its new entries."""
+    def _write_baseline(self, result: GateResult) -> None:
+        """With `--write-baseline`, write a baseline that accepts what the runs have, and print its new entries."""
         from splitbrain.checkers.history.display import pluralize
         from splitbrain.harness.campaign.gate.baseline import read_if_present, write_baseline
+        from splitbrain.harness.campaign.gate.shrunk import keep_remaining_faults
 
         if (path := self._options.write_baseline) is not None:
             before = (self.accepted, read_if_present(path))
             earlier = {str(entry) for each in before for entry in (*each.failures, *each.warnings)}
+            rows = [keep_remaining_faults(result.campaign.store, row) for row in result.rows]
             accepted = write_baseline(path, rows, self.accepted)
             for entry in (*accepted.failures, *accepted.warnings):
                 if str(entry) not in earlier:
@@ -317,6 +319,9 @@ class GateRunner:
             if warnings:
                 kinds += f" and {warnings} {pluralize('kind', warnings)} of warning"
             self._terminal.say(f"wrote {path}, which accepts {kinds}")
+            for entry in accepted.failures:
+                if entry.scope and not entry.faults:
+                    self._terminal.say(f"this entry lists no faults, and so accepts no new run: {entry}")
 
     def _write_reports(self, result: GateResult) -> None:
         """Write the reports of `--report` to `--to`, or else to the campaign's directory. Raises `UsageError`."""

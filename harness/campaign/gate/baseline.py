@@ -1,11 +1,10 @@
 """The baseline: a file of known, accepted failures and warnings, and the rules that match runs against it.
 
-An entry accepts its own signature, in its own scope. The age of the file changes nothing about that.
+An entry accepts its own signature, in its own scope, after the faults that it lists.
 
-An entry is *old* if it has no scope, is marked as `legacy`, or was written by another version. The failure that it was
-written for may have another signature by now, and then fails the gate. `Baseline.find_successions` guesses which
-failure that is. The guess only decides where `write_baseline` puts the entry's note, and whether the gate suggests a
-rewrite.
+An entry is *old* if it lacks a scope or its faults, or was written by another version. The failure that it was written
+for may have another signature by now, and then fails the gate. `Baseline.find_successions` guesses which failure that
+is. The guess only decides where `write_baseline` puts the entry's note, and whether the gate suggests a rewrite.
 """
 
 from __future__ import annotations
@@ -23,7 +22,9 @@ from splitbrain.harness.campaign.warnings import list_warnings
 from splitbrain.harness.definition.options import hide_option
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash, is_same_failure
+from splitbrain.harness.failures.preceding import ANY_FAULT, Kinds, describe_kinds, find_kinds
+from splitbrain.harness.failures.signature import Signature, is_same_failure
+from splitbrain.harness.failures.titles import is_exit_symptom
 from splitbrain.harness.gaps import WarningRow
 from splitbrain.harness.outputs import open_output
 from splitbrain.harness.safety import untrusted
@@ -105,6 +106,9 @@ def _normalize_path(name: str) -> str:
     return os.path.normpath(name.removeprefix(os.getcwd() + os.sep)) if os.sep in name else name
 
 
+_Key = tuple[Signature, Scope]
+
+
 class AcceptedFailure(msgspec.Struct, frozen=True):
     """A known failure."""
 
@@ -118,14 +122,26 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
     """True if the entry was written for all violations of its check in a run. It still accepts only its own signature,
     but a rewrite copies its note to the other violations.
     """
+    faults: tuple[Kinds, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The lists of kinds of fault after which the failure is accepted. All kinds of one list must have begun before the
+    failure. An empty list accepts the failure even without a fault, and the kind `any` stands for any fault. An entry
+    without this field accepts only the runs of earlier releases, which did not record their faults either.
+    """
 
     def applies_to(self, row: Row) -> bool:
         """Return whether the entry has a scope that includes the run."""
         return self.scope is not None and self.scope.includes(row.cell, row.spellings)
 
     def names(self, failure: Signature) -> bool:
-        """Return whether the entry is for this failure. An entry for not recovering from a crash names the crash."""
-        return is_same_failure(failure, self.signature) or is_recovery_failure_of_crash(self.signature, failure)
+        """Return whether the entry has this signature."""
+        return is_same_failure(failure, self.signature)
+
+    def allows(self, kinds: Kinds | None) -> bool:
+        """Return whether the entry accepts its failure after these kinds of fault, which may not have been recorded."""
+        if kinds is None:
+            return True
+        preceding = {*kinds, ANY_FAULT} if kinds else set()
+        return any(preceding.issuperset(listed) for listed in self.faults or ())
 
     def reveals_secret_of(self, failure: Signature) -> bool:
         """Return whether the entry has other words only where the failure has the placeholders of secrets."""
@@ -133,7 +149,10 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         signature = find_given_secrets().hide(str(self.signature))  # the file may have a secret itself
-        return f"{signature} in {self.scope}" if self.scope else f"{signature}, in no scope and so in no run"
+        if self.scope is None:
+            return f"{signature}, in no scope and so in no run"
+        circumstances = " or ".join(short(describe_kinds(kinds)) for kinds in self.faults or ())
+        return f"{signature} in {self.scope}" + (f", {circumstances}" if circumstances else "")
 
 
 class Succession(NamedTuple):
@@ -177,14 +196,19 @@ class Baseline(msgspec.Struct, frozen=True):
     """The warnings that are accepted."""
 
     def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
-        """Return the entries that accept the failure of `row` with this signature."""
+        """Return the entries for the failure of `row` with this signature, whatever faults they list."""
         if signature is None:
             return []
         return [entry for entry in self.failures if entry.names(signature) and entry.applies_to(row)]
 
     def accepts(self, row: Row, signature: Signature | None) -> bool:
         """Return whether any entry accepts the failure of `row` with this signature."""
-        return bool(self.find(row, signature))
+        kinds = find_kinds(row.preceding_faults, signature) if signature else None
+        return any(entry.allows(kinds) for entry in self.find(row, signature))
+
+    def find_extensible(self, row: Row, signature: Signature) -> AcceptedFailure | None:
+        """Return the entry that would accept the failure if it listed the failure's faults too, if there is one."""
+        return next((entry for entry in self.find(row, signature) if entry.faults is not msgspec.UNSET), None)
 
     def accepts_warning(self, row: Row, warning: WarningRow) -> bool:
         """Return whether any entry accepts this warning of the run."""
@@ -216,12 +240,13 @@ class Baseline(msgspec.Struct, frozen=True):
     def find_successions(self, rows: Sequence[Row]) -> list[Succession]:
         """Return each failure in `rows` that is not accepted, with each old entry that it resembles."""
         failures = _list_failures(rows)
-        old = [entry for entry in self.failures if entry.scope is None or entry.legacy or self.version != VERSION]
+        is_other_version = self.version != VERSION
+        old = [entry for entry in self.failures if is_other_version or not (entry.scope and entry.faults)]
         return [
             Succession(row, failure, entry)
             for entry in old
-            for row, failure in _select_resembling(failures, entry)
-            if not self.accepts(row, failure)
+            for row, failure in _select_resembling(failures, entry, is_other_version)
+            if not self.accepts(row, failure) and not self.find_extensible(row, failure)
         ]
 
 
@@ -229,17 +254,22 @@ def _list_failures(rows: Iterable[Row]) -> list[_RunFailure]:
     return [(row, failure) for row in rows for failure in row.failures if failure is not None]
 
 
-def _select_resembling(failures: Sequence[_RunFailure], entry: AcceptedFailure) -> list[_RunFailure]:
+def _select_resembling(
+    failures: Sequence[_RunFailure], entry: AcceptedFailure, is_other_version: bool
+) -> list[_RunFailure]:
     """Return the failures that have the entry's signature or, if there are none, all failures of the entry's check.
 
     For example, a stale read and a lost write both resemble the entry `no order explains it`, but only the stale read
     resembles the entry `stale read`. If the entry has a scope, failures outside that scope do not count. A `legacy`
     entry with a scope accepts its own signature, so it always resembles the other failures of its check.
+
+    An entry that lacks only its faults, and that this version has already rewritten, resembles only its own signature.
     """
     if entry.scope is not None:
         failures = [(row, failure) for row, failure in failures if entry.applies_to(row)]
     same = [(row, failure) for row, failure in failures if entry.names(failure) or entry.reveals_secret_of(failure)]
-    if same and not (entry.legacy and entry.scope):
+    may_be_renamed = is_other_version or entry.legacy or not entry.scope or is_exit_symptom(entry.signature.rule)
+    if not may_be_renamed or (same and not (entry.legacy and entry.scope)):
         return same
     return [(row, failure) for row, failure in failures if failure.checker == entry.signature.checker]
 
@@ -323,13 +353,27 @@ def _keep_own_fields(stored: dict[str, Any], baseline: Baseline, successions: Se
 
 
 def _accept_failures(rows: Sequence[Row], previous: Baseline) -> list[AcceptedFailure]:
-    notes: dict[tuple[Signature, Scope], list[str]] = {}
+    """Return the entries of the previous baseline, extended or replaced, and an entry for each further failure."""
+    notes, replaced = _hand_over_notes(previous.find_successions(rows))
+    kept = {entry: replace(entry, legacy=msgspec.UNSET) for entry in previous.failures if entry not in replaced}
+    added: dict[_Key, AcceptedFailure] = {}
     for row, failure in _list_failures(rows):
-        if not previous.accepts(row, failure):
-            notes[failure, Scope.from_cell(row.cell)] = []
+        if previous.accepts(row, failure):
+            continue
+        kinds = find_kinds(row.preceding_faults, failure)
+        if (entry := previous.find_extensible(row, failure)) in kept:
+            kept[entry] = _add_faults(kept[entry], kinds)
+        else:
+            key = failure, Scope.from_cell(row.cell)
+            added[key] = _add_faults(added.get(key) or AcceptedFailure(failure, "; ".join(notes[key]), key[1]), kinds)
+    return sorted({*added.values(), *kept.values()}, key=_build_sort_key)
 
+
+def _hand_over_notes(successions: Sequence[Succession]) -> tuple[defaultdict[_Key, list[str]], set[AcceptedFailure]]:
+    """Return the notes that each new entry inherits, and the old entries that the new entries replace."""
+    notes = defaultdict[_Key, list[str]](list)
     replaced = set()
-    for row, failure, entry in previous.find_successions(rows):
+    for row, failure, entry in successions:
         inherited = notes[failure, Scope.from_cell(row.cell)]
         is_same = entry.names(failure) or entry.reveals_secret_of(failure)
         # A mere resemblance must not make a new bug look as if someone had seen it.
@@ -337,12 +381,19 @@ def _accept_failures(rows: Sequence[Row], previous: Baseline) -> list[AcceptedFa
         if entry.note and note not in inherited:
             inherited.append(note)
         # Any other entry stays, since it may be for a rare failure that these runs did not have.
-        if is_same:
+        has_got_title = not entry.faults and is_exit_symptom(entry.signature.rule)
+        if is_same or has_got_title:
             replaced.add(entry)
+    return notes, replaced
 
-    added = {AcceptedFailure(failure, "; ".join(texts), scope) for (failure, scope), texts in notes.items()}
-    kept = {replace(entry, legacy=msgspec.UNSET) for entry in previous.failures if entry not in replaced}
-    return sorted(added | kept, key=_build_sort_key)
+
+def _add_faults(entry: AcceptedFailure, kinds: Kinds | None) -> AcceptedFailure:
+    """Return the entry with a further list of kinds, and without the lists that a shorter list makes needless."""
+    if kinds is None:
+        return entry
+    lists = {*(entry.faults or ()), kinds}
+    needed = [listed for listed in lists if not any({*other} < {*listed} for other in lists)]
+    return replace(entry, faults=tuple(sorted(needed)))
 
 
 def _accept_warnings(rows: Sequence[Row], previous: Baseline) -> list[AcceptedWarning]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
 
 import msgspec
 
@@ -17,6 +18,7 @@ from splitbrain.harness.campaign.coverage import measure_coverage
 from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, AcceptedFailure, AcceptedWarning, Baseline
 from splitbrain.harness.campaign.gate.failures import FailureGroup, ListedFailure, group_failures, list_failures
 from splitbrain.harness.campaign.gate.legacy import count_required_faults
+from splitbrain.harness.campaign.gate.resemblance import describe_resemblances
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
 from splitbrain.harness.campaign.plan.thresholds import Threshold, parse_threshold
 from splitbrain.harness.campaign.warnings import WarningGroup, group_warnings
@@ -27,6 +29,8 @@ from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
+
+_MAX_RESEMBLANCES = 5
 
 
 class PlannedRuns(msgspec.Struct, frozen=True):
@@ -147,6 +151,7 @@ def evaluate_gate(
     unused = baseline.find_unused(counted)
     bound = upper_bound(new_failures, trials, gate.confidence)
     versions = _count_versions(counted)
+    resemblances = islice(describe_resemblances(failures, baseline), _MAX_RESEMBLANCES)
     findings = [
         *_check_runs(sum(row.completes_job for row in counted), planned),
         *_check_versions(versions),
@@ -176,7 +181,7 @@ def evaluate_gate(
         versions=versions,
         gone=sorted({entry.signature for entry in unused}),
         unused=unused,
-        notices=[_describe_partial_runs(partial)] if partial else [],
+        notices=[*resemblances, *([_describe_partial_runs(partial)] if partial else [])],
         warnings=warnings,
         unused_warnings=baseline.find_unused_warnings(counted),
         unchecked_runs=len(partial),

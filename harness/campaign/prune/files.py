@@ -82,7 +82,7 @@ def _list_candidate_names(run: Path, present: Collection[str]) -> list[str]:
         if _is_shrunk(run):
             names += [_TIMELINE, store.DIAGRAM if is_simulated else store.SCENARIO, shrink.SUMMARY]
         if _may_have_artefact(run, present):
-            names.append(store.ARTEFACT)
+            names += [store.ARTEFACT, store.RECURRENCE]
         names += [store.REPORT, store.RESULTS]
     names.append(store.DEFINITION)
     return [*names, *_JOB_FILES] if re.fullmatch(_JOB_DIRECTORY, run.name) else names

@@ -68,8 +68,9 @@ Path("later.json").write_text(
 assert "madeup" not in cli("campaign", "plan.toml", code=1, both=True)
 [night] = Path("store").glob("plan-2*")
 cli("gate", night, code=1)
-for baseline, code in (("earlier.json", 1), ("later.json", 0)):
-    assert "madeup" not in cli("gate", night, "--baseline", baseline, code=code, both=True)
+for baseline in ("earlier.json", "later.json"):  # their entries lack faults until they are rewritten
+    assert "madeup" not in cli("gate", night, "--baseline", baseline, "--write-baseline", baseline, code=1, both=True)
+    assert "madeup" not in cli("gate", night, "--baseline", baseline, both=True) + Path(baseline).read_text()
 needs(cli_json("export", night / "000-1", "--system", "kv.py", "--bug-report", "report"), "to_check")
 
 # A run that has ended without results.

@@ -15,6 +15,8 @@ stored = {"baseline": 1, "every_check": True, "failures": [{
     "signature": {"checker": "invariants", "rule": "Linearizable Reads served a read without confirming with a majority that it still led", "shape": ""},
     "note": "known", "scope": {"system": "raft", "workload": "register", "tuning": None, "mutant": "Q1"}, "legacy": False}]}
 Path("stored.json").write_text(json.dumps(stored))
+cli("gate", "other", "--baseline", "stored.json", "--write-baseline", "stored.json", code=1)  # the entry lacks faults
+assert [entry["note"] for entry in json.loads(Path("stored.json").read_text())["failures"]] == ["known"]
 cli("gate", "other", "--baseline", "stored.json")
 
 row = cli_json("runs", "--verdict", "invalid")["runs"][0]
