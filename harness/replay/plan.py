@@ -3,7 +3,7 @@
 In a replay, the simulator repeats a run exactly from its definition, so the digests must be equal. Timing on real nodes
 is never the same twice, so there the recorded fault schedule is injected again, as many times as requested.
 
-`harness.commands.replay` runs the tests and prints the output.
+`harness.commands.replays` runs the tests and prints the output.
 """
 
 from __future__ import annotations

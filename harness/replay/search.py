@@ -49,7 +49,7 @@ def search_seeds(
                 directory = create_run_directory(store, test.name, say=say)
                 results = execute(test, directory)
                 runs.append((directory, results))
-                if find_recurrence(failure, results):
+                if find_recurrence(failure, results, same_shape=False):
                     found = test
                 say(f"seed {test.seed}: {results.verdict}: {directory.path}: {results.reason}")
                 if found is not None:

@@ -85,13 +85,13 @@ def describe_measurement(measurement: Measurement | None) -> str:
     """Return the failure rate of a scenario with its confidence interval, and the time to failure."""
     if measurement is None:
         return "the failure rate was not measured"
-    conclusive = measurement.clusters - measurement.unknown
+    conclusive = measurement.clusters - measurement.unknown - measurement.other
     interval = f"{measurement.low:.0%} to {measurement.high:.0%} with 95 % confidence"
     parts = [f"failed on {measurement.failed} of {conclusive} fresh clusters ({interval})"]
     if seconds := measurement.seconds:
         parts.append(f"time to failure: median {median(seconds):.1f} s, at most {max(seconds):.1f} s")
     if measurement.other:
-        parts.append(f"{measurement.other} failed differently")
+        parts.append(f"{measurement.other} more failed differently")
     if measurement.unknown:
         parts.append(f"{measurement.unknown} more reached no verdict")
     return "; ".join(parts)

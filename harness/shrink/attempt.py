@@ -47,7 +47,9 @@ class Target(msgspec.Struct, frozen=True):
 
     def apply_to(self, test: Test) -> Test:
         """Return a test that looks for this failure."""
-        wanted = str(self.signature) if self.same_shape else format_without_shape(self.signature)
+        wanted = (
+            str(self.signature) if self.same_shape and self.signature.shape else format_without_shape(self.signature)
+        )
         return replace(test, look_for=wanted)
 
     def find_in(self, results: Results) -> Signature | None:

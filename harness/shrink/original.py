@@ -15,13 +15,14 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failures.signature import Signature, reword_signature
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import AT, NODES, ON, find_target
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.nodes.timeouts import read_timeouts
 from splitbrain.harness.replay.plan import build_replay_test
+from splitbrain.harness.replay.recorded import choose_failure, find_run, update_signature
 from splitbrain.harness.replay.trust import with_code
 from splitbrain.harness.run.environment import list_simulated_kinds, require_possible
 from splitbrain.harness.safety.escape import short
@@ -31,7 +32,7 @@ from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
-from splitbrain.harness.stored_runs.run import SavedResults, read_events, read_results
+from splitbrain.harness.stored_runs.run import read_events, read_results
 
 _FIELDS_RESET_TO_DEFAULT = ("check_limit_s",)
 
@@ -48,37 +49,24 @@ class RecordedFailure(msgspec.Struct, frozen=True):
     is_unrepeatable: bool = False
 
 
-def find_run(path: Path, artefact: Artefact) -> tuple[Path, SavedResults] | None:
-    """Return the directory and the results of the run that the artefact at `path` belongs to, if they are there."""
-    run = path if path.is_dir() else path.parent
-    results = read_results(run)
-    if results is None or results.seed != artefact.seed or artefact.failure not in results.signatures:
-        return None  # the artefact may have been copied into the directory of another run
-    return run, results
-
-
 def read_failure(path: Path, check: str | None = None, same_shape: bool = False, text: str = "") -> RecordedFailure:
     """Load a run directory or an artefact. The target is the first failure of `check` whose signature contains `text`.
 
     An exact match of `text` is preferred. Raises `UsageError` if there is no such failure.
     """
-    text = reword_signature(text)
     artefact = read_artefact(path)
     run, results = find_run(path, artefact) or (None, None)
     failures = results.signatures if results else (artefact.failure,)
     candidates = [failure for failure in failures if failure and check in (None, failure.checker)]
-    matches = sorted((failure for failure in candidates if text in str(failure)), key=lambda match: str(match) != text)
-    if candidates and not matches:
-        choices = "; ".join(short(str(failure)) for failure in candidates)
-        raise UsageError(f"--signature {short(text)}: the run has no such failure; choose from {choices}")
-    if not matches:
+    if not candidates:
         subject = "nothing" if check is None else f"no check named {short(check)}"
         raise UsageError(
             f"{path}: {subject} failed in this run; `splitbrain runs --verdict invalid` lists the runs to shrink"
         )
+    wanted = choose_failure(candidates, text)
     follows_point = any(AT in window.asked for window in artefact.schedule)
-    alike_rules = _list_alike_rules(matches[0], candidates) if follows_point and not same_shape else ()
-    target = Target(matches[0], same_shape, alike_rules)
+    alike_rules = _list_alike_rules(wanted, candidates) if follows_point and not same_shape else ()
+    target = Target(update_signature(wanted, artefact, path), same_shape, alike_rules)
     test = artefact.definition
     operations = None
     if test.operations is not None:

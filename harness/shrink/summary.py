@@ -72,7 +72,7 @@ class Measurement(msgspec.Struct, frozen=True):
     unknown: int
     """How many clusters reached no verdict."""
     low: float
-    """The lower bound on the failure rate among the clusters with a verdict, with 95 % confidence."""
+    """The lower bound on the failure rate with 95 % confidence. `other` and `unknown` do not count."""
     high: float
     """The upper bound of the same interval."""
     seconds: Sequence[Second]

@@ -113,7 +113,9 @@ def _confirm_test(artefact: Artefact, request: Request) -> Test:
     environment = environment or unwrap(recorded.environment)
     if environment not in _ENVIRONMENTS:
         problem = f"{short(recorded.system)} is shrunk on fresh clusters, which --env {short(environment)} cannot start"
-        raise UsageError(f"{problem}; use --env local or --env docker, or `splitbrain export --live` without shrinking")
+        raise UsageError(
+            f"{problem}; use --env local or --env docker, or `splitbrain export --pytest` without shrinking"
+        )
     test = build_replay_test(replace(artefact, definition=recorded), environment, 0)
     test = validate_test(with_sensitive_settings(test, environment, request.settings), runs_own_code=True)
     validate_test(with_schedule(test, artefact.schedule), runs_own_code=True)

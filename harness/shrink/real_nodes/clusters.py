@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.observations import measure_rounds
 from splitbrain.harness.checks.results import Results
-from splitbrain.harness.definition.layers import crashes_first_start
 from splitbrain.harness.definition.test import MAX_SEED, Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -88,21 +87,15 @@ class FreshClusters:
                 raise
             self._say(f"{candidate}: not possible: {error}")
             return AttemptOutcome(False, 0.0, time.monotonic() - began_s, has_formed=False)
+        has_failed = self._target.find_in(results) is not None
+        is_spoiled = results.verdict is Verdict.INVALID and not has_failed
         has_formed = results.began_ns is not None
-        if is_hopeless and not has_formed:
+        if is_hopeless and not has_formed and results.verdict is not Verdict.INVALID:
             raise EnvironmentFailure(results.reason)
         self._has_formed_any |= has_formed
-        has_failed = self._target.find_in(results) is not None
         rounds_s = measure_rounds(results.rounds or ())
-        is_conclusive = results.verdict is not Verdict.UNKNOWN
-        is_spoiled = not has_failed and self._has_ended_at_failure(results)
+        is_conclusive = has_failed or results.verdict is Verdict.VALID
         return AttemptOutcome(has_failed, rounds_s, time.monotonic() - began_s, has_formed, is_conclusive, is_spoiled)
-
-    def _has_ended_at_failure(self, results: Results) -> bool:
-        """Return whether the run had a failure that it could not continue past."""
-        if crashes_first_start(self._test):  # the next cluster would replace the files of the failed one
-            return bool(results.failed_checks)
-        return "recovery" in results.failed_checks
 
     def repeat_until_kept(self, candidate: Candidate) -> None:
         """Use the remaining time to get a run of the candidate with few enough faults, unless there is one."""
@@ -210,7 +203,7 @@ def summarize_measurements(target: Target, outcomes: Sequence[Results]) -> Measu
     invalid, unknown = (
         sum(results.verdict is verdict for results in outcomes) for verdict in (Verdict.INVALID, Verdict.UNKNOWN)
     )
-    low, high = confidence_interval(len(failures), len(outcomes) - unknown)
+    low, high = confidence_interval(len(failures), len(failures) + len(outcomes) - invalid - unknown)
     seconds = [round(measure_rounds(results.rounds), 2) for results in failures if results.rounds]
     measurement = Measurement(len(outcomes), len(failures), invalid - len(failures), unknown, low, high, seconds)
     return measurement if outcomes else None

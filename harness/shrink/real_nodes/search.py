@@ -6,7 +6,7 @@ several fresh clusters in a row. The first pass gives each cluster one round, an
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
@@ -17,7 +17,7 @@ from splitbrain.harness.shrink.real_nodes.candidate import SMALL_CLUSTER, Candid
 
 _FAILURES_IN_A_ROW = 3
 _MAX_SPOILED = 3
-"""After this many spoiled attempts in a row, a candidate is taken to cause the other failure instead."""
+"""After this many spoiled attempts, a candidate is taken to cause the other failure instead."""
 
 _ONE_ROUND_S = 0.001
 _LATER_TIME_LIMITS_S = (10.0, 30.0)
@@ -34,7 +34,7 @@ _MIN_MEASUREMENTS = 3
 class AttemptOutcome(NamedTuple):
     """One attempt. `rounds_s` is the time of its rounds, and `wall_s` includes starting and removing the cluster.
 
-    It `is_spoiled` if another failure has ended it, because it could not continue past that.
+    It `is_spoiled` if it had only another failure, which may have hidden the wanted one. It then counts neither way.
     """
 
     has_failed: bool
@@ -50,7 +50,7 @@ Attempt = Callable[[Candidate, float], AttemptOutcome]
 
 
 class Score(Struct):
-    """How often a candidate reached a verdict, how often it failed, and what its failing attempts took in total."""
+    """How many attempts of a candidate count, how many of them failed, and what the failing attempts took in total."""
 
     attempts: int = 0
     failures: int = 0
@@ -132,11 +132,16 @@ class ScenarioSearch:
         """Set `reliable` to the first candidate that is. One that fails only sometimes is amplified, once."""
         queue = deque((candidate, True) for candidate in dict.fromkeys(candidates))
         slow = []
+        spoiled = Counter[Candidate]()
         while queue:
             candidate, may_amplify = queue.popleft()
             if not self._can_afford(candidate):
                 continue
-            outcome = self._try(candidate)
+            outcome = self._try_once(candidate)
+            spoiled[candidate] += outcome.is_spoiled
+            # The others go first, since every run may have the other failure.
+            if outcome.is_spoiled and spoiled[candidate] < _MAX_SPOILED:
+                queue.append((candidate, may_amplify))
             if not outcome.has_failed:
                 continue
             if self.time_limit_s == _ONE_ROUND_S and outcome.rounds_s > candidate.seconds + _SLOW_RECOVERY_S:
@@ -190,7 +195,8 @@ class ScenarioSearch:
         score = self.scores[candidate]
         self._spent_s += outcome.wall_s
         if not outcome.has_formed:
-            self.impossible_sizes |= {candidate.nodes} - self._formed_sizes
+            if not outcome.is_spoiled:  # a crash in the first start may not happen again
+                self.impossible_sizes |= {candidate.nodes} - self._formed_sizes
             return outcome
         self._formed_sizes.add(candidate.nodes)
         self._overhead_s = outcome.wall_s - outcome.rounds_s

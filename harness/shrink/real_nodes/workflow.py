@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Literal
 
@@ -16,6 +16,9 @@ from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.replay.proof import RECURRENCES, MeasuredRate, save_rate
+from splitbrain.harness.replay.recurrence import tally_replays
 from splitbrain.harness.shrink.comparison import add_comparison
 from splitbrain.harness.shrink.original import RecordedFailure
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
@@ -87,6 +90,8 @@ def shrink_to_scenario(
     results = replace(results, command=replay_command(str(run.path), shrunk))
     assert signature is not None
     save_keeping_time(run.results, results)
+    if summary.measurement is not None:
+        _save_rate(run, shrunk, signature, measured)
     shrunk_run = ShrunkRun(shrunk, run, results, signature)
     summary = add_comparison(summary, failure, test.tuning, _set_time_limit(run, shrunk.time_limit_s))
     summary = shrunk_run.save_summary(replace(summary, after=size, scenario=shrunk.scenario or None))
@@ -111,6 +116,13 @@ def _search_and_measure(
     if search.is_finished:
         return "done", measured
     return "budget", measured
+
+
+def _save_rate(run: RunDirectory, test: Test, signature: Signature, measured: Sequence[Results]) -> None:
+    """Keep the rate with the shrunk run, for `replay --prove-fix` and for its exported test."""
+    tally = tally_replays(signature, measured)
+    if tally.failed >= RECURRENCES:
+        save_rate(run.path, MeasuredRate(tally=tally, seconds=test.time_limit_s, environment=test.environment))
 
 
 def _list_first_candidates(failure: RecordedFailure, test: Test) -> list[Candidate]:

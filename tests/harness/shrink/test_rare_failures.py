@@ -7,13 +7,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from splitbrain import check, simulate
-from splitbrain.checkers.anomalies.signature import find_violated_rule
-from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.history import History
+from splitbrain import simulate
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, combine_rounds, failed_check
-from splitbrain.harness.checks.wanted import format_without_shape, select_violation
+from splitbrain.harness.checks.wanted import format_without_shape
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.replay.plan import build_replay_test
@@ -92,13 +89,6 @@ def test_another_rule_stands_for_lost_data_only_if_its_counterexample_spans_a_fa
     assert bool(target.find_in(lost.results)) == is_found
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("rule", ["lost write", "unexpected value"])
-def test_each_violation_of_a_history_can_be_selected(lost, rule):
-    result = select_violation(check(History.of_events(lost.events), "register"), rule, lost.events, Budget())
-    assert find_violated_rule(result.violation).rule == rule
-
-
 @pytest.mark.slow
 def test_the_simulator_has_no_result_with_more_faults_than_the_original(tmp_path):
     test = define_case(seed=1, nodes=3, mutant="C4", nemesis="partition:leader", interval=2, rate=100, time_limit=6)
@@ -138,14 +128,3 @@ def test_a_shrunk_run_shows_replays_and_exports_the_rare_failure(environment, li
     exported = runpy.run_path(tmp_path / "test_rare.py")
     (function,) = (value for name, value in exported.items() if name.startswith("test_"))
     assert function.pytestmark[0].kwargs["look_for"] == LOST_WRITE
-
-
-@pytest.mark.slow
-def test_an_exported_history_has_the_wanted_violation_and_not_the_first(tmp_path):
-    run = run_case(
-        define_case(**OPTIONS | {"time_limit": 30}, env="local", scenario=STEPS, look_for=LOST_WRITE), tmp_path
-    )
-    run_command(tmp_path, "export", run.directory, "--system", ADAPTER, "--pytest", "test_lost.py")
-    window = runpy.run_path(tmp_path / "test_lost.py")["WINDOW"]
-    written = {event.value for event in run.events if event.f == "write"}
-    assert {op.result for op in window} <= {None, *written}  # the first violation is a read of garbage

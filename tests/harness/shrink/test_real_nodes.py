@@ -219,6 +219,33 @@ def test_attempts_that_another_failure_ends_do_not_make_a_scenario_unreliable():
     assert names(search.reliable) == {"kill"}
 
 
+def test_a_failure_that_every_attempt_has_does_not_delay_the_first_recurrence():
+    def count_attempts_before_failure(is_spoiled):
+        outcomes = []
+
+        def attempt(candidate, time_limit_s):
+            outcomes.append("kill" in names(candidate))
+            return AttemptOutcome(outcomes[-1], 1, 2, is_spoiled=is_spoiled and not outcomes[-1])
+
+        ScenarioSearch(list_candidates(RECORDING), attempt, 600).run()
+        return outcomes.index(True)
+
+    assert count_attempts_before_failure(True) == count_attempts_before_failure(False) > 0
+
+
+def test_another_bug_in_the_first_start_does_not_rule_out_a_cluster():
+    numbers = count()
+
+    def attempt(candidate, time_limit_s):
+        if next(numbers) == 0:
+            return AttemptOutcome(False, 0, 2, has_formed=False, is_conclusive=False, is_spoiled=True)
+        return AttemptOutcome("kill" in names(candidate) and candidate.nodes >= 3, 1, 2)
+
+    search = ScenarioSearch(list_candidates(RECORDING), attempt, 600)
+    search.run()
+    assert (search.reliable.nodes, search.impossible_sizes) == (3, set())
+
+
 @pytest.mark.parametrize("max_faults", range(5))
 def test_no_episode_has_more_faults_than_its_run_got_to(max_faults):
     steps = ["start pause on n1", "wait up to 1s for any to reach /sync/", "start kill on source"]
@@ -294,7 +321,7 @@ def test_a_custom_fault_and_a_custom_check_are_shrunk_and_exported(tmp_path):
     assert {"scenario.toml", "report.html", "artefact.json"} <= {path.name for path in Path(shrunk["run"]).iterdir()}
     assert "AssertionError: invalid: the check remembers failed" in run_pytest(tmp_path, "tests/test_shrunk.py")
 
-    assert "--live" in run_command(tmp_path, "export", original["run"], "--pytest", "test_plain.py").stderr
+    assert "--system" in run_command(tmp_path, "export", original["run"], "--pytest", "test_plain.py").stderr
     assert run_command(tmp_path, "export", original["run"], "--live", *words, "test_live.py").returncode == 0
     assert "AssertionError: invalid: the check remembers failed" in run_pytest(tmp_path, "test_live.py")
     adapter.write_text(adapter.read_text().replace("FIXED = False", "FIXED = True"))

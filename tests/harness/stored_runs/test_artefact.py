@@ -23,7 +23,8 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.replay.difference import first_difference
 from splitbrain.harness.replay.plan import build_replay_test, is_exact_replay
-from splitbrain.harness.replay.recurrence import bisect_code, confidence_interval, tally_replays
+from splitbrain.harness.replay.proof import judge_fix
+from splitbrain.harness.replay.recurrence import confidence_interval, tally_replays
 from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.version import VERSION
 
@@ -238,8 +239,9 @@ def test_what_was_recorded_on_real_nodes_is_transplanted_into_the_simulator(repl
     change(failed / "artefact.json", definition={**definition, "environment": "docker", "subnet": "10.1.2.0/24"})
     code, out, _ = replay(failed, "--env", "sim", "--times", "2", "--json")
     said = json.loads(out)
-    assert code in (0, 1)
-    assert (said["digest"]["equal"], said["tally"]["conclusive"]) == (None, 2)
+    tally = said["tally"]
+    assert code == (1 if tally["failed"] else 2 if tally["other"] else 0)
+    assert (said["digest"]["equal"], tally["conclusive"] + tally["other"]) == (None, 2)
     (first, _) = [json.loads((Path(run["run"]) / "test.json").read_text()) for run in said["runs"]]
     assert first["schedule"] == json.loads((failed / "artefact.json").read_text())["schedule"]
 
@@ -320,34 +322,42 @@ def outcome():
 
 def test_only_failures_of_the_recorded_class_are_counted(outcome):
     found = tally_replays(STALE, [outcome(one) for one in (STALE, TORN, Verdict.VALID, Verdict.UNKNOWN, STALE)])
-    assert (found.failed, found.other, found.conclusive, found.unknown) == (2, 1, 4, 1)
-    how = "failed as recorded (linearizable: a version goes back (read)), 1 differently"
-    assert str(found).startswith(f"2 of 4 replays {how}")
-    assert "1 more were unknown" in str(found)
+    assert (found.failed, found.other, found.conclusive, found.unknown) == (2, 1, 3, 1)
+    assert (found.low, found.high) == confidence_interval(2, 3)
+    assert str(TORN) in str(found)
+
+
+def test_another_detail_is_another_failure(outcome):
+    assert tally_replays(STALE, [outcome(Signature(STALE.checker, STALE.rule, "cas"))]).other == 1
 
 
 def test_where_nothing_was_concluded_no_rate_is_stated(outcome):
-    assert str(tally_replays(STALE, [outcome(Verdict.UNKNOWN)])) == "unknown: none of 1 replays reached a verdict"
+    assert "%" not in str(tally_replays(STALE, [outcome(Verdict.UNKNOWN)]))
 
 
 # -- bisection
 
 
 @pytest.mark.parametrize(
-    ("found", "code"),
+    ("found", "accepted", "verdict"),
     [
-        ([STALE], 1),
-        ([TORN], 1),
-        ([Verdict.VALID, STALE], 1),
-        ([Verdict.UNKNOWN, STALE], 1),
-        ([Verdict.VALID], 0),
-        ([Verdict.VALID, Verdict.UNKNOWN], 125),
-        ([Verdict.UNKNOWN], 125),
-        ([DEAD], 125),
+        ([STALE], (), Verdict.INVALID),
+        ([Verdict.VALID, STALE], (), Verdict.INVALID),
+        ([TORN, Verdict.UNKNOWN, STALE], (), Verdict.INVALID),
+        ([Verdict.VALID], (), None),
+        ([Verdict.VALID, TORN, Verdict.UNKNOWN], (), None),
+        ([Verdict.VALID, Verdict.VALID], (), Verdict.VALID),
+        ([Verdict.VALID, Verdict.UNKNOWN, Verdict.VALID], (), Verdict.VALID),
+        ([Verdict.VALID, TORN, Verdict.VALID], (), Verdict.UNKNOWN),
+        ([Verdict.VALID, TORN, Verdict.VALID], (TORN,), Verdict.VALID),
+        ([Verdict.VALID, TORN, DEAD, Verdict.VALID], (TORN,), Verdict.UNKNOWN),
+        ([Verdict.VALID, TORN, TORN, TORN], (TORN,), Verdict.UNKNOWN),
+        ([Verdict.UNKNOWN] * 4, (), Verdict.UNKNOWN),
     ],
 )
-def test_what_git_bisect_is_told(outcome, found, code):
-    assert bisect_code(STALE, [outcome(one) for one in found]) == code
+def test_what_replays_say_about_a_fix_that_needs_two_valid_ones(outcome, found, accepted, verdict):
+    tally = tally_replays(STALE, [outcome(one) for one in found], lambda _, failure: failure in accepted)
+    assert judge_fix(tally, 2) is verdict
 
 
 @pytest.mark.integration
@@ -355,7 +365,7 @@ def test_bisection_wants_no_equal_digest(replay, failed):
     change(failed / "artefact.json", digest="0" * 32, version="0.0.9")
     code, out, _ = replay(failed, "--bisect")
     assert code == 1
-    assert out.startswith("1: 1 of 1 replays failed as recorded")
+    assert out.startswith("1: the failure recurred")
 
 
 @pytest.mark.integration
@@ -382,7 +392,7 @@ def test_a_version_that_cannot_run_it_or_crashes_cannot_tell(replay, failed, mon
         raise LookupError("a bug")
 
     change(failed / "artefact.json", definition=definition)
-    monkeypatch.setattr("splitbrain.harness.commands.replay.execute", crash)
+    monkeypatch.setattr("splitbrain.harness.commands.replays.execute", crash)
     code, _, err = replay(failed, "--bisect")
     assert code == 125
     assert "a bug" in err
@@ -408,7 +418,7 @@ def test_what_a_process_inside_of_a_namespace_says_is_passed_on_if_it_is_an_answ
     def elsewhere(environment):
         raise Exit(inner)
 
-    monkeypatch.setattr("splitbrain.harness.commands.replay.enter_namespace", elsewhere)
+    monkeypatch.setattr("splitbrain.harness.commands.replays.enter_namespace", elsewhere)
     assert replay(failed, "--bisect")[0] == code
 
 
@@ -416,7 +426,7 @@ def test_an_interruption_ends_a_bisection(replay, failed, monkeypatch):
     def interrupted(*arguments):
         raise Abort
 
-    monkeypatch.setattr("splitbrain.harness.commands.replay.execute", interrupted)
+    monkeypatch.setattr("splitbrain.harness.commands.replays.execute", interrupted)
     assert replay(failed, "--bisect")[0] == 130
 
 
