@@ -13,10 +13,6 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 from msgspec import UNSET
 
-from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.formats import jsonl
-from splitbrain.checkers.models.properties import is_property_model
-from splitbrain.harness.checks.wanted import select_violation
 from splitbrain.harness.commands.console.flags import (
     ComposeFlag,
     RecordedSystemFlag,
@@ -38,45 +34,33 @@ from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.definition.variation import follows_from_seed
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nodes.variables import omit_basic
-from splitbrain.harness.replay.plan import look_for_failure
+from splitbrain.harness.replay.plan import build_replay_test, look_for_failure
+from splitbrain.harness.replay.proof import NO_RATE, MeasuredRate, read_rate
+from splitbrain.harness.replay.recorded import find_run, find_wanted_failure
 from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
-from splitbrain.harness.report.regression import (
-    choose_history,
-    render_live_test,
-    render_recorded_test,
-    render_simulated_test,
-    render_transactions_test,
-)
+from splitbrain.harness.report.regression import render_repeated_test, render_simulated_test
 from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.safety import escape
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.references import REFERENCE
-from splitbrain.harness.safety.untrusted import require_file
-from splitbrain.harness.shrink.original import find_run, read_failure
+from splitbrain.harness.shrink.original import read_failure
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
-from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
 from splitbrain.harness.stored_runs.run import (
-    attach_ledger,
     load_results,
-    read_events,
-    read_isolation_level,
     read_results,
 )
 from splitbrain.harness.stored_runs.secrets import read_secrets
-from splitbrain.harness.systems import SYSTEMS, choose_system
-from splitbrain.harness.workloads import WORKLOADS
-from splitbrain.harness.workloads.base import Workload
-from splitbrain.harness.workloads.leases import HasLeases
+from splitbrain.harness.systems import choose_system
 
 if TYPE_CHECKING:
     from splitbrain.harness.report.bug.workflow import Summary
 
 _VERIFY_LIMIT_S = 120.0
-_LIVE_HINT = "--live writes a test that starts the system, and passes once the bug is fixed"
 
 
 _VerifyFlag = Annotated[
@@ -98,8 +82,7 @@ _SignatureFlag = Annotated[
     Flag(
         metavar="TEXT",
         group=Group.COMMON,
-        help="With --bug-report: if the run has several failures, report the failure whose signature contains "
-        "this text.",
+        help="If the run has several failures, export the failure whose signature contains this text.",
     ),
 ]
 _JsonFlag = Annotated[
@@ -116,7 +99,7 @@ _LiveFlag = Annotated[
     Flag(
         "--live",
         group=Group.COMMON,
-        help="With --pytest: write a test that starts real nodes and injects the run's faults again.",
+        help="With --pytest: write a test that starts the system and injects the run's faults again. Every test does.",
     ),
 ]
 _HostsFlag = Annotated[
@@ -124,7 +107,7 @@ _HostsFlag = Annotated[
     Flag(
         metavar="HOSTS",
         group=Group.HOSTS,
-        help="With --live: the machines or containers to test on, for a run in ssh or attach.",
+        help="With --pytest: the machines or containers to test on, for a run in ssh or attach.",
     ),
 ]
 
@@ -162,9 +145,9 @@ def export_command(
         splitbrain export store/latest --pytest test_stale_read.py
         splitbrain export store/latest --bug-report bug-report --verify
 
-    For a simulated run, the test repeats the run from its seed. For a run on real nodes, the test by default starts no
-    nodes, and only checks the recorded counterexample again. With --live, the test starts the system and injects the
-    faults again, so it fails until the bug is fixed.
+    The test starts the system and injects the run's faults again, so it fails until the bug is fixed. If `replay
+    --prove-fix` or `shrink` has measured how often the failure recurs, the test repeats the run as often as a proof
+    needs. Otherwise it makes one run, which repeats a simulated run exactly, but proves nothing on real nodes.
 
     If the run saved data at a crash, the bug report has a script that starts the nodes on that data, without
     splitbrain. With --verify, the command runs the script in private namespaces on the data of each crash, until the
@@ -184,52 +167,68 @@ def export_command(
         summary = _write_bug_report(run, test, signature, bug_report, verify_limit_s, terminal)
         _print_summary(summary, bug_report, verify, terminal)
         return
-    if verify or json or signature is not None:
-        raise UsageError("--verify, --signature and --json: only with --bug-report DIR; leave them out")
+    if verify or json:
+        raise UsageError("--verify and --json: only with --bug-report DIR; leave them out")
     assert pytest is not None
     artefact = read_artefact(path)
-    _export_test(artefact, path, pytest, choose_system(system, compose), workload, live, hosts, settings)
+    failure = find_wanted_failure(artefact, path, signature, Terminal().say)
+    _export_test(artefact, failure, path, pytest, choose_system(system, compose), workload, hosts, settings)
 
 
 def _export_test(
     artefact: Artefact,
+    failure: Signature | None,
     path: Path,
     target: Path,
     system: str | None,
     workload: str | None,
-    live: bool,
     hosts: str | None,
     settings: dict[str, Any],
 ) -> None:
-    """Write a test that repeats the simulation, starts the system, or only checks the history. Raises `UsageError`."""
+    """Write a test that repeats the simulation, or that starts the system. Raises `UsageError`."""
     hints = []
     run = path if path.is_dir() else path.parent
     results = read_results(run)
     variables = omit_basic(results.passed_variables or ()) if results else []
     recorded = validate_test(artefact.definition)
-    if hosts is not None and (recorded.environment == SimEnvironment.name or not live):
-        raise UsageError("--hosts: only with --live, for a run on ssh or attach; leave it out")
-    if recorded.environment == SimEnvironment.name:
-        artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, system, workload))
-        artefact = _make_repeatable(artefact)
-        artefact = msgspec.structs.replace(artefact, definition=_remove_secrets(artefact.definition, run))
-        text = render_simulated_test(artefact, target.parent, variables)
-    elif live:
-        confirmed = with_code(recorded, system, workload)
-        confirmed = with_hosts(confirmed, None, hosts)
-        confirmed = with_sensitive_settings(confirmed, None, settings)
-        test = _remove_secrets(_build_live_test(artefact, confirmed, path), run)
-        text = render_live_test(test, artefact.failure, target.parent, variables)
+    is_simulated = recorded.environment == SimEnvironment.name
+    if hosts is not None and is_simulated:
+        raise UsageError("--hosts: only for a run on ssh or attach; leave it out")
+    rate = _find_rate(artefact, failure, path)
+    confirmed = with_code(recorded, system, workload)
+    if not is_simulated:
+        confirmed = with_sensitive_settings(with_hosts(confirmed, None, hosts), None, settings)
+    today = msgspec.structs.replace(artefact, definition=confirmed, failure=failure)
+
+    if is_simulated and rate is None:
+        today = _make_repeatable(today)
+        today = msgspec.structs.replace(today, definition=_remove_secrets(today.definition, run))
+        text = render_simulated_test(today, target.parent, variables)
     else:
-        artefact = msgspec.structs.replace(
-            artefact, definition=with_code(recorded, system or recorded.system, workload)
-        )
-        is_trusted = system is not None or not SYSTEMS.is_user_code(recorded.system)
-        text = read_secrets(run).hide(_render_history_test(artefact, run, is_trusted))
-        hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
+        found_run, _ = find_run(path, artefact) or (None, None)
+        test = _build_live_test(today, found_run) if rate is None else _build_measured_test(today, rate)
+        text = render_repeated_test(_remove_secrets(test, run), failure, rate, target.parent, variables)
+        if rate is not None:
+            hints.append(f"the test needs {rate.required} valid runs: {rate}")
+        elif failure is not None:
+            hints.append(f"{NO_RATE}; run `splitbrain replay --prove-fix` on the build that failed, and export again")
     if names := dict.fromkeys(re.findall(REFERENCE, text)):
         hints.append(f"the test takes secrets from the environment; set {', '.join(names)} before you run it")
     Terminal().lines([*hints, write_test(target, text)])
+
+
+def _find_rate(artefact: Artefact, failure: Signature | None, path: Path) -> MeasuredRate | None:
+    """Return the rate of the failure, if it was measured in the environment that the exported test will use."""
+    run, _ = find_run(path, artefact) or (None, None)
+    rate = run and read_rate(run, failure)
+    return rate if rate and rate.environment == unwrap(artefact.definition.environment) else None
+
+
+def _build_measured_test(artefact: Artefact, rate: MeasuredRate) -> Test:
+    """Return the test of the replays, since the rate holds for no other."""
+    definition = msgspec.structs.replace(artefact.definition, fail_fast=rate.fails_fast or UNSET)
+    artefact = msgspec.structs.replace(artefact, definition=definition, digest=None)
+    return validate_test(build_replay_test(artefact, rate.environment, 0, rate.aim_anew), runs_own_code=True)
 
 
 def _remove_secrets(test: Test, run: Path) -> Test:
@@ -335,13 +334,13 @@ def _make_repeatable(artefact: Artefact) -> Artefact:
     return msgspec.structs.replace(artefact, definition=validate_test(with_schedule(test, artefact.schedule)))
 
 
-def _build_live_test(artefact: Artefact, test: Test, path: Path) -> Test:
+def _build_live_test(artefact: Artefact, run: Path | None) -> Test:
     """Return the test with its scenario, or else with the recorded faults. Raises `UsageError`.
 
     These become a scenario too, if possible: another node may be the leader next time, and a step waits for the
     evidence of its fault, without which the test could not pass.
     """
-    test = msgspec.structs.replace(test, environment=unwrap(test.environment))
+    test = msgspec.structs.replace(artefact.definition, environment=unwrap(artefact.definition.environment))
     test = look_for_failure(test, artefact.failure)
     scheduled = validate_test(with_schedule(test, artefact.schedule), runs_own_code=True)
     if artefact.scenario:
@@ -352,7 +351,6 @@ def _build_live_test(artefact: Artefact, test: Test, path: Path) -> Test:
         )
     if test.operations is not None or any(fault_type(window.fault).is_triggered for window in artefact.schedule):
         return msgspec.structs.replace(scheduled, fail_fast=True)
-    run, _ = find_run(path, artefact) or (None, None)
     scenario = read_recording(test, artefact.schedule, run).to_replay().to_scenario()
     return validate_test(
         msgspec.structs.replace(with_scenario(fix_tuning(test), scenario), fail_fast=True), runs_own_code=True
@@ -378,46 +376,3 @@ def write_test(pytest: Path, text: str) -> str:
 def _format_path_argument(path: Path) -> str:
     """Return the path in a form that cannot be mistaken for a command-line option."""
     return f"./{path}" if str(path).startswith("-") else str(path)
-
-
-def _create_workload(test: Test, run: Path, is_trusted: bool) -> Workload:
-    """Return the test's workload. Unless the system `is_trusted`, what it promises comes from the record alone."""
-    if is_trusted:
-        return test.new_workload()
-    workload = WORKLOADS.find(test.workload)()
-    workload.consistency = test.consistency or None
-    workload.isolation = read_isolation_level(run)
-    if isinstance(workload, HasLeases) and test.lease_margin_s is not UNSET:
-        workload.lease_margin_s = test.lease_margin_s
-    return workload
-
-
-def _render_history_test(artefact: Artefact, run: Path, is_trusted: bool) -> str:
-    """Check the recorded history again, and return the source of a test of its violation.
-
-    Raises `UsageError` if there is no history or no violation, or if only a custom model rejects the history.
-    """
-    test = artefact.definition
-    history = run / HISTORY
-    if not history.exists():
-        raise UsageError(
-            f"{run}: no {HISTORY}, and a run on {test.environment} nodes cannot be checked without it; {_LIVE_HINT}"
-        )
-    require_file(history)
-    recorded_history = attach_ledger(jsonl.read(history, truncated_tail="drop"), run)
-    budget = Budget(seconds=test.check_limit_s)
-    result = _create_workload(test, run, is_trusted).check(recorded_history, budget)
-    if test.look_for and artefact.failure:  # the failure of the run need not be the first in its history
-        result = select_violation(result, artefact.failure.rule, read_events(history) or (), budget)
-    if result.isolation is not None and result.anomaly is not None:
-        return render_transactions_test(artefact, recorded_history, result.isolation)
-    if result.violation is None:
-        failed = f" (the failure was {short(str(artefact.failure))})" if artefact.failure else ""
-        raise UsageError(f"{run}: its history is {result.verdict}, so it has no counterexample{failed}; {_LIVE_HINT}")
-    if is_property_model(result.violation.judge):
-        raise UsageError(f"{run}: only a violation of linearizability or isolation can be exported; {_LIVE_HINT}")
-    exported = choose_history(result.violation, budget)
-    if exported is None:
-        hint = f"write a test that passes {history} to your workload's `check`, or use --live"
-        raise UsageError(f"{run}: its history was rejected by a custom model, which a test cannot import; {hint}")
-    return render_recorded_test(artefact, exported)

@@ -4,13 +4,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.report.regression import render_live_test
+from splitbrain.harness.report.regression import render_repeated_test
 from splitbrain.harness.testing.keywords import define_case
 
 
 def test_an_exported_test_fails_without_the_variables_of_its_run(tmp_path):
     namespace = {}
-    exec(render_live_test(define_case(seed=1), None, tmp_path, ["KV_MODE"]), namespace)
+    exec(render_repeated_test(define_case(seed=1), None, None, tmp_path, ["KV_MODE"]), namespace)
     (exported,) = [function for name, function in namespace.items() if name.startswith("test_")]
 
     def create_valid_run(*names):

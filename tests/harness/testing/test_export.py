@@ -79,38 +79,14 @@ def test_an_explicit_schedule_is_kept(run_of, export, tried, tmp_path):
     tried().assert_outcomes(passed=1)
 
 
-@pytest.mark.slow
-def test_the_window_that_was_recorded_on_real_nodes_is_judged(run_of, export, tried, tmp_path):
-    assert export(run_of(*BROKEN, "--mutant", "C1", environment="docker"))[0] == 0
-    text = (tmp_path / "test_kept.py").read_text()
-    assert "Operation(process=" in text
-    result = tried()
-    result.assert_outcomes(xfailed=1)
-    result.stdout.fnmatch_lines(["XFAIL*recorded on docker nodes by splitbrain *, seed 2*"])
-
-
-@pytest.mark.slow
-def test_and_fails_where_a_checker_would_take_it(run_of, export, tried, tmp_path):
-    export(run_of(*BROKEN, "--mutant", "C1", environment="docker"))
-    kept = tmp_path / "test_kept.py"
-    lines = kept.read_text().splitlines(keepends=True)
-    blocked = max(number for number, line in enumerate(lines) if "Operation(process=" in line)
-    kept.write_text("".join(lines[:blocked] + lines[blocked + 1 :]))
-    tried().assert_outcomes(failed=1)
-
-
 @pytest.mark.integration
-@pytest.mark.parametrize("missing", ["history", "violation"])
-def test_without_a_window_there_is_nothing_to_export(run_of, export, tmp_path, missing):
-    options = ["--nodes", "3", "--time-limit", "1", "--nemesis", "none"]
-    run = run_of(*options, environment="docker")
-    if missing == "history":
-        run = run_of(*BROKEN, "--mutant", "C1", environment="docker")
-        (run / "history.jsonl").unlink()
-    code, out, err = export(run)
-    assert (code, out, err.count("\n")) == (254, "", 1)
-    assert ("no history.jsonl" if missing == "history" else "its history is valid") in err
-    assert not (tmp_path / "test_kept.py").exists()
+def test_a_failure_on_real_nodes_is_looked_for_on_real_nodes_even_without_its_history(run_of, export, tmp_path):
+    run = run_of(*BROKEN, "--mutant", "C1", environment="docker")
+    (run / "history.jsonl").unlink()
+    code, out, _ = export(run)
+    text = (tmp_path / "test_kept.py").read_text()
+    assert (code, 'env="docker"' in text, "assert_fixed(" in text) == (0, True, True)
+    assert "proves nothing" in out
 
 
 def test_no_file_is_overwritten(run_of, export, tmp_path):
